@@ -157,6 +157,7 @@ pub(crate) fn start(
     );
     let shipments = Some(node.spawn(store::ID, shipments)?);
     let allowed_roles = queue.roles.clone();
+    let keyring = queue.keyring.clone();
     let settings = mesos_batch::Settings {
         shipments: shipments.clone(),
         metrics: Some(mesos_batch::QueueMetrics::new(node.metrics())),
@@ -183,7 +184,7 @@ pub(crate) fn start(
     }
     let services = node.spawn(
         services::ID,
-        services::Host::new(options(services::ID), services::Companions { names, shipments })
+        services::Host::new(options(services::ID), services::Companions { names, shipments, keyring })
             .with_webui_url(webui_url(services::ID))
             .with_role(role)
             .with_allowed_roles(allowed_roles)

@@ -32,5 +32,7 @@ mod owner;
 mod redirect;
 #[path = "../src/stored_services.rs"]
 mod stored_services;
+#[path = "../src/team_store.rs"]
+mod team_store;
 
 fn main() {}

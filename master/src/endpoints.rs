@@ -74,6 +74,13 @@ pub(crate) const OPERATOR_API: Endpoint = at("/api/v1", WRITE, ANY, "The operato
 pub(crate) const STORE: Endpoint =
     at("/store", SCHEDULER, ANY, "The replicated key-value store for frameworks; POST modifies it.")
         .max_body(mesos_api::store::CHANGE_MAX);
+pub(crate) const ACTORS_STORE: Endpoint = at(
+    "/actors/store",
+    PUBLIC,
+    GET_POST,
+    "The store of a team, for the holders of its actors' key: ?team=TEAM.",
+)
+.max_body(mesos_api::store::CHANGE_MAX);
 pub(crate) const STATE: Endpoint = at("/state", READ, ANY, "The full cluster state.");
 pub(crate) const STATE_SUMMARY: Endpoint =
     at("/state-summary", READ, ANY, "Agents and frameworks with counts of tasks.");
@@ -138,6 +145,16 @@ pub(crate) const SECRETS: Endpoint = at(
     "The names of secrets; POST /secrets/TEAM/NAME sets one, DELETE removes it.",
 )
 .max_body(2 * mesos_auth::directory::secrets::VALUE_MAX);
+pub(crate) const ACTORS_KEY: Endpoint =
+    at("/actors/key", WRITE, POST, "The key of a team's actors, which is created on first use: ?team=TEAM.")
+        .max_body(1 << 10);
+pub(crate) const ADOPT_STATE: Endpoint = at(
+    "/actors/adopt",
+    SCHEDULER,
+    POST,
+    "Moves the state that release 1.0.0 has saved for an account's actors.",
+)
+.max_body(4 << 10);
 pub(crate) const AUTHORITY: Endpoint = at("/authority", PUBLIC, GET, "The cluster's CA certificate.");
 pub(crate) const NODES: Endpoint = at("/nodes", WRITE, GET, "The nodes that have joined.");
 pub(crate) const REMOVE_NODE: Endpoint =

@@ -48,6 +48,7 @@ mod service_table;
 mod snapshot;
 mod start;
 mod stored_services;
+mod team_store;
 mod views;
 
 pub use self::cluster::records::agent::Duplicate;

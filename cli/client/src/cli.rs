@@ -134,7 +134,7 @@ stands for all services below it. `mesos stop` cancels a job.")]
     Login(it: login::LoginFlags) => login::login(*it),
     /// Sign out, and revoke the stored token.
     Logout(it: login::LogoutFlags) => login::logout(*it),
-    /// Show what the actors of a master or agent are doing.
+    /// Show what actors are doing, and the state that they have saved.
     Actors(it: actors::ActorsFlags) => actors::run(*it),
     /// Collect a debug bundle for troubleshooting.
     Debug(it: debug::DebugFlags) => debug::run(*it),

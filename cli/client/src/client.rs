@@ -47,7 +47,7 @@ impl ClusterFlags {
         let config = crate::contexts::Config::read()?;
         let current = config.context.as_ref().filter(|_| self.master.is_none());
         let Some(name) = self.context.as_ref().or(current) else { return Ok(None) };
-        Ok(config.find(name)?.registry.clone())
+        Ok(contexts::find(&config, name)?.registry.clone())
     }
 
     /// Selects these masters, with a node's keys.

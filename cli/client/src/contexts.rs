@@ -1,7 +1,5 @@
-//! Named clusters, stored in `~/.config/mesos/config.toml`. If that file is missing, falls back to the Apache
-//! Mesos CLI's `~/.mesos/config.toml`.
+//! Chooses among the [named clusters](mesos_driver::contexts), installs their credentials, and changes them.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +8,7 @@ use crossterm::style::{Color, Stylize};
 use mesos_auth::Account;
 use mesos_client::percent_encode;
 use mesos_detector::Masters;
-use serde::{Deserialize, Serialize};
+pub(crate) use mesos_driver::contexts::{Cluster, Config, file};
 
 use crate::error::CommandError;
 use crate::output_file::OutputFile;
@@ -21,89 +19,26 @@ const MASTERS_FILE: &str = "/etc/mesos/masters";
 /// The master to use if none is configured.
 const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 
-#[derive(Debug, Default, Serialize, Deserialize, PartialEq)]
-pub(crate) struct Config {
-    /// The current context.
-    pub(crate) context: Option<String>,
-    #[serde(default)]
-    pub(crate) contexts: BTreeMap<String, Cluster>,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
-pub(crate) struct Cluster {
-    pub(crate) master: String,
-    /// The principal to authenticate as.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) principal: Option<String>,
-    /// A file that contains only the secret.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) secret_file: Option<PathBuf>,
-    /// An inline secret, from the Apache Mesos CLI's config.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) secret: Option<String>,
-    /// A file that contains a token, which identifies the principal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) token_file: Option<PathBuf>,
-    /// The cluster's keys directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) keys: Option<PathBuf>,
-    /// The color of the context's name in prompts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) color: Option<String>,
-    /// Where `mesos deploy --build` pushes images.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) registry: Option<String>,
-}
-
-impl Cluster {
-    /// Creates a context without credentials.
-    pub(crate) fn at(master: String) -> Cluster {
-        let (principal, secret_file, secret, token_file, keys, color, registry) = Default::default();
-        Cluster { master, principal, secret_file, secret, token_file, keys, color, registry }
+/// Installs a context's credentials and TLS keys for all requests.
+fn install_credentials(cluster: &Cluster) -> anyhow::Result<()> {
+    if let Some(file) = &cluster.token_file {
+        let token = std::fs::read_to_string(file)
+            .with_context(|| format!("could not read the token in `{}`", file.display()))?;
+        http::install_token(token.trim())
+            .with_context(|| format!("`{}` does not contain a valid token", file.display()))?;
     }
-
-    /// Takes the settings that `self` lacks from `old`. A principal and a token are alternatives, so either replaces both.
-    pub(crate) fn inherit(&mut self, old: Cluster) {
-        if self.principal.is_none() && self.token_file.is_none() {
-            (self.principal, self.secret_file) = (old.principal, old.secret_file);
-            (self.secret, self.token_file) = (old.secret, old.token_file);
-        }
-        self.keys = self.keys.take().or(old.keys);
-        self.color = self.color.take().or(old.color);
-        self.registry = self.registry.take().or(old.registry);
+    if let (Some(principal), Some(file)) = (&cluster.principal, &cluster.secret_file) {
+        let secret = std::fs::read_to_string(file)
+            .with_context(|| format!("could not read the secret in `{}`", file.display()))?;
+        http::install_credentials(&Account::new(principal, secret.trim_end()));
     }
-
-    /// Installs the context's credentials and TLS keys for all requests.
-    fn install_credentials(&self) -> anyhow::Result<()> {
-        if let Some(file) = &self.token_file {
-            let token = std::fs::read_to_string(file)
-                .with_context(|| format!("could not read the token in `{}`", file.display()))?;
-            http::install_token(token.trim())
-                .with_context(|| format!("`{}` does not contain a valid token", file.display()))?;
-        }
-        if let (Some(principal), Some(file)) = (&self.principal, &self.secret_file) {
-            let secret = std::fs::read_to_string(file)
-                .with_context(|| format!("could not read the secret in `{}`", file.display()))?;
-            http::install_credentials(&Account::new(principal, secret.trim_end()));
-        }
-        if let (Some(principal), Some(secret)) = (&self.principal, &self.secret) {
-            http::install_credentials(&Account::new(principal, secret));
-        }
-        if let Some(keys) = &self.keys {
-            trust::install_credentials(Some(keys), None)?;
-        }
-        Ok(())
+    if let (Some(principal), Some(secret)) = (&cluster.principal, &cluster.secret) {
+        http::install_credentials(&Account::new(principal, secret));
     }
-}
-
-/// Returns the path of the config file.
-pub(crate) fn file() -> anyhow::Result<PathBuf> {
-    let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config"));
-    let dir =
-        std::env::var_os("XDG_CONFIG_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from).or_else(home);
-    Ok(dir
-        .context("neither HOME nor XDG_CONFIG_HOME is set, so the contexts file cannot be located")?
-        .join("mesos/config.toml"))
+    if let Some(keys) = &cluster.keys {
+        trust::install_credentials(Some(keys), None)?;
+    }
+    Ok(())
 }
 
 /// Returns the directory in which `mesos login` stores the files of a context.
@@ -111,70 +46,34 @@ pub(crate) fn login_dir(context: &str) -> anyhow::Result<PathBuf> {
     Ok(std::path::absolute(file()?.with_file_name(format!("login-{}", percent_encode(context))))?)
 }
 
-/// The config file of the Apache Mesos CLI.
-#[derive(Deserialize)]
-struct ApacheConfig {
-    master: ApacheMasterConfig,
+/// Locks the config directory until the result is dropped, so that concurrent changes do not overwrite each other. See
+/// flock(2).
+pub(crate) fn lock() -> anyhow::Result<std::fs::File> {
+    let file = file()?;
+    let directory = file.parent().context("the config file has no directory")?;
+    let locked = std::fs::create_dir_all(directory).and_then(|()| {
+        let directory = std::fs::File::open(directory)?;
+        directory.lock()?;
+        Ok(directory)
+    });
+    locked.with_context(|| format!("could not lock `{}`", directory.display()))
 }
 
-#[derive(Deserialize)]
-struct ApacheMasterConfig {
-    address: String,
-    principal: Option<String>,
-    secret: Option<String>,
+/// Atomically replaces the config file, with mode 0600. Hold the [`lock`] since reading it.
+pub(crate) fn write(config: &Config) -> anyhow::Result<()> {
+    let file = file()?;
+    let mut out = OutputFile::create(&file, 0o600)?;
+    out.write_all(toml::to_string(config)?.as_bytes())
+        .with_context(|| format!("could not write `{}`", file.display()))?;
+    out.commit()
 }
 
-impl Config {
-    /// Reads the Apache Mesos CLI's config as a single context, if it has a master address.
-    fn from_apache_config() -> Config {
-        let file = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".mesos/config.toml"));
-        let text = file.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-        let Ok(ApacheConfig { master }) = toml::from_str(&text) else { return Config::default() };
-        let (principal, secret) = (master.principal, master.secret);
-        let cluster = Cluster { principal, secret, ..Cluster::at(master.address) };
-        let name = "mesos".to_owned();
-        Config { context: Some(name.clone()), contexts: [(name, cluster)].into() }
-    }
-
-    /// Reads the user's contexts. Empty if there is no config file.
-    pub(crate) fn read() -> anyhow::Result<Config> {
-        let Ok(file) = file() else { return Ok(Config::default()) };
-        match std::fs::read_to_string(&file) {
-            Ok(text) => toml::from_str(&text).with_context(|| format!("`{}` is not valid", file.display())),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Config::from_apache_config()),
-            Err(error) => Err(error).with_context(|| format!("could not read `{}`", file.display())),
-        }
-    }
-
-    /// Locks the config directory until the result is dropped, so that concurrent changes do not overwrite each other. See
-    /// flock(2).
-    pub(crate) fn lock() -> anyhow::Result<std::fs::File> {
-        let file = file()?;
-        let directory = file.parent().context("the config file has no directory")?;
-        let locked = std::fs::create_dir_all(directory).and_then(|()| {
-            let directory = std::fs::File::open(directory)?;
-            directory.lock()?;
-            Ok(directory)
-        });
-        locked.with_context(|| format!("could not lock `{}`", directory.display()))
-    }
-
-    /// Atomically replaces the config file, with mode 0600. Hold the [`lock`](Self::lock) since reading it.
-    pub(crate) fn write(&self) -> anyhow::Result<()> {
-        let file = file()?;
-        let mut out = OutputFile::create(&file, 0o600)?;
-        out.write_all(toml::to_string(self)?.as_bytes())
-            .with_context(|| format!("could not write `{}`", file.display()))?;
-        out.commit()
-    }
-
-    pub(crate) fn find(&self, name: &str) -> Result<&Cluster, CommandError> {
-        self.contexts.get(name).ok_or_else(|| {
-            let names: Vec<_> = self.contexts.keys().map(String::as_str).collect();
-            let there_are = if names.is_empty() { "none yet".to_owned() } else { names.join(", ") };
-            CommandError::NotFound(format!("no context `{name}`; there are {there_are} (`mesos contexts`)"))
-        })
-    }
+pub(crate) fn find<'a>(config: &'a Config, name: &str) -> Result<&'a Cluster, CommandError> {
+    config.contexts.get(name).ok_or_else(|| {
+        let names: Vec<_> = config.contexts.keys().map(String::as_str).collect();
+        let there_are = if names.is_empty() { "none yet".to_owned() } else { names.join(", ") };
+        CommandError::NotFound(format!("no context `{name}`; there are {there_are} (`mesos contexts`)"))
+    })
 }
 
 const COLORS: [&str; 6] = ["red", "yellow", "green", "blue", "magenta", "cyan"];
@@ -253,7 +152,7 @@ pub(crate) fn reuse_login(masters: &Masters) -> anyhow::Result<()> {
     };
     let Some(cluster) = cluster.filter(is_same) else { return Ok(()) };
     cluster.keys.iter().for_each(|dir| discovery::follow_rotation(dir, masters));
-    cluster.install_credentials()
+    install_credentials(&cluster)
 }
 
 /// Returns false if the `LIBPROCESS_SSL_…` variables would let a server of another CA than that in `dir` see a token.
@@ -278,8 +177,8 @@ pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
     let config = config?;
     let master = match name.or(config.context.as_deref()) {
         Some(name) => {
-            let cluster = config.find(name)?;
-            cluster.install_credentials()?;
+            let cluster = find(&config, name)?;
+            install_credentials(cluster)?;
             if let Some(dir) = login_dir(name).ok().filter(|dir| cluster.keys.as_ref() == Some(dir)) {
                 let seeds = flags::masters(&cluster.master)?;
                 discovery::refresh(&dir, &seeds, http::client());

@@ -9,36 +9,16 @@ use std::time::Duration;
 
 use mesos_auth::authority::Anchor;
 use mesos_client::{Client, HttpClient};
-use mesos_detector::{HostPort, Masters};
-use serde::{Deserialize, Serialize};
+use mesos_detector::Masters;
+use mesos_driver::contexts::KnownMasters;
+pub(crate) use mesos_driver::contexts::known_masters;
 
 use crate::output_file;
 use crate::trust::anonymous_tls;
 use crate::trust::{Membership, current_authority};
 
-const FILE: &str = "masters.json";
 /// The longest time by which a refresh delays a command.
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-#[derive(Serialize, Deserialize, PartialEq)]
-struct Cache {
-    /// The masters that the user named. Other seeds may belong to another cluster, so they invalidate the cache.
-    seeds: String,
-    members: Vec<String>,
-}
-
-fn read(dir: &Path) -> Option<Cache> {
-    serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
-}
-
-/// Returns `seeds`, followed by the other masters that are cached in `dir`. The seeds are never dropped, because they
-/// may be the only addresses that this machine can reach.
-pub(crate) fn known_masters(dir: &Path, seeds: &Masters) -> Masters {
-    let cache = read(dir).filter(|cache| cache.seeds == seeds.to_string());
-    let (Masters::Listed(listed), Some(cache)) = (seeds, cache) else { return seeds.clone() };
-    let members = cache.members.iter().filter_map(|member| member.parse::<HostPort>().ok());
-    Masters::Listed(listed.iter().cloned().chain(members.filter(|it| !listed.contains(it))).collect())
-}
 
 /// Updates the cache in `dir`, if a master answers. `http` must verify the masters' certificates.
 pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
@@ -46,10 +26,13 @@ pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     // The command itself reports an unreachable cluster.
     let Some((members, authority)) = fetch(&known, http).filter(|(it, _)| !it.is_empty()) else { return };
     authority.iter().for_each(|it| pin(dir, it));
-    let cache = Cache { seeds: seeds.to_string(), members };
-    if read(dir).as_ref() != Some(&cache)
-        && let Err(error) =
-            output_file::write_durably(&dir.join(FILE), 0o644, serde_json::json!(cache).to_string())
+    let cache = KnownMasters { seeds: seeds.to_string(), members };
+    if KnownMasters::read(dir).as_ref() != Some(&cache)
+        && let Err(error) = output_file::write_durably(
+            &dir.join(KnownMasters::FILE),
+            0o644,
+            serde_json::json!(cache).to_string(),
+        )
     {
         eprintln!("mesos: warning: could not save the list of masters: {error:#}");
     }
@@ -122,7 +105,8 @@ mod tests {
     #[test]
     fn the_cache_extends_only_the_seeds_that_it_came_from() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join(FILE), r#"{"seeds":"m2:1","members":["m1:1","m2:1"]}"#).unwrap();
+        std::fs::write(dir.path().join(KnownMasters::FILE), r#"{"seeds":"m2:1","members":["m1:1","m2:1"]}"#)
+            .unwrap();
         let known = |seeds: &str| known_masters(dir.path(), &seeds.parse().unwrap()).to_string();
         assert_eq!(known("m2:1"), "m2:1,m1:1");
         assert_eq!(known("rehearsal:1"), "rehearsal:1");

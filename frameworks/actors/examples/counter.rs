@@ -8,7 +8,8 @@
 //! visits 1
 //! ```
 //!
-//! With `MESOS_MASTER`, each shard is a task on that cluster. `tests/actors/counter.rs` also runs this file in a simulation.
+//! With `MESOS_MASTER`, each shard is a task on that cluster, until this program ends. `mesos deploy` makes the shards and the API
+//! services of your team instead. `tests/actors/counter.rs` also runs this file in a simulation.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,16 +17,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use libprocess::http::{Answer, Method, Request, Response, RouteOptions, StatusCode};
-use libprocess::{Address, Context, Future, FutureError, Message, Process};
-use mesos_actors::{ActorRef, ActorTypes, Cluster};
+use libprocess::{Addr, Address, Context, Future, FutureError, HandlerResult, Message, Process};
+use mesos_actors::{ActorRef, ActorTypes, Cluster, Deployment, ServiceOptions};
 use serde::{Deserialize, Serialize};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Changing this would move names to other shards.
 const N_SHARDS: usize = 3;
 /// These two limits keep a shard's state below `libprocess::state::MAX_BYTES`.
 const MAX_COUNTERS_PER_SHARD: usize = 5000;
 const MAX_NAME_BYTES: usize = 100;
+const RESOURCES: &str = "cpus:0.25;mem:64";
+const PORT: u16 = 8000;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 type Counts = BTreeMap<String, u64>;
@@ -51,35 +53,44 @@ struct Shard {
     counts: Counts,
 }
 
+#[libprocess::handlers]
 impl Process for Shard {
-    fn initialize(&mut self, ctx: &mut Context<Self>) {
-        // Requests wait until the counters are loaded.
-        ctx.load_state(|shard, saved: Option<Counts>, _| shard.counts = saved.unwrap_or_default());
-        ctx.install_ask(Self::increment);
-        ctx.install_ask(|shard, Get(name), _| shard.counts.get(&name).copied());
-        ctx.install_ask(|shard, List, _| Vec::from_iter(shard.counts.clone()));
+    async fn on_start(&mut self, ctx: &mut Context<Self>) -> HandlerResult {
+        self.counts = ctx.saved_state().await?.unwrap_or_default();
+        Ok(())
     }
-}
 
-impl Shard {
+    #[handler]
+    fn get(&mut self, Get(name): Get) -> Option<u64> {
+        self.counts.get(&name).copied()
+    }
+
+    #[handler]
+    fn list(&mut self, List: List) -> Vec<(String, u64)> {
+        Vec::from_iter(self.counts.clone())
+    }
+
     /// Replies once the new count is durable. Other requests wait meanwhile, so none sees a count that a crash could undo.
-    fn increment(
+    #[handler]
+    async fn increment(
         &mut self,
         Increment(name): Increment,
         ctx: &mut Context<Self>,
-    ) -> Future<Result<u64, ShardFull>> {
+    ) -> HandlerResult<Result<u64, ShardFull>> {
         if self.counts.len() >= MAX_COUNTERS_PER_SHARD && !self.counts.contains_key(&name) {
-            return Future::ready(Err(ShardFull));
+            return Ok(Err(ShardFull));
         }
         let count = *self.counts.entry(name).and_modify(|count| *count += 1).or_insert(1);
         ctx.metrics().counter("shard/increments").add(1);
-        ctx.save_state(&self.counts).map(move |()| Ok(count))
+        ctx.save_state(&self.counts).await?;
+        Ok(Ok(count))
     }
 }
 
-/// Serves `/counters`. It has no state of its own.
+/// Serves `/counters`. It has no state of its own. Its handlers return futures, so that one slow shard delays no other request.
+#[derive(Default)]
 struct Front {
-    shards: Vec<ActorRef>,
+    shards: Vec<Addr<Shard>>,
 }
 
 impl Process for Front {
@@ -87,6 +98,13 @@ impl Process for Front {
         let options =
             RouteOptions { catch_all: true, methods: vec![Method::GET, Method::POST], ..Default::default() };
         ctx.route_with("/", options, Self::serve);
+    }
+
+    async fn on_start(&mut self, ctx: &mut Context<Self>) -> HandlerResult {
+        for name in shard_names() {
+            self.shards.push(Addr::new(mesos_actors::find(ctx, &name).await?));
+        }
+        Ok(())
     }
 }
 
@@ -129,7 +147,7 @@ impl Front {
     }
 
     /// The hash must be the same in every run, which `std::hash` does not promise.
-    fn shard_of(&self, name: &str) -> &ActorRef {
+    fn shard_of(&self, name: &str) -> &Addr<Shard> {
         let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
         &self.shards[hash as usize % self.shards.len()]
     }
@@ -140,49 +158,45 @@ fn unavailable(error: FutureError) -> Response {
     Response::text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
 }
 
+fn shard_names() -> impl Iterator<Item = String> {
+    (0..N_SHARDS).map(|n| format!("shard-{n}"))
+}
+
+/// The actors as services, which `mesos deploy` asks for.
+pub(crate) fn deployment() -> Deployment {
+    let mut deployment = Deployment::new("counter");
+    for name in shard_names() {
+        deployment.add(&name, Shard::default(), RESOURCES);
+    }
+    deployment.add("counters", Front::default(), ServiceOptions { publish: Some(PORT), ..RESOURCES.into() });
+    deployment
+}
+
 pub(crate) fn register(types: ActorTypes) -> ActorTypes {
     types.register::<Shard>()
 }
 
-/// Starts the service, and returns its address and its shards.
+/// Starts the actors for this run, and returns their address and the shards.
 pub(crate) fn start(cluster: &Cluster, listen: &str) -> Result<(Address, Vec<ActorRef>), Box<dyn Error>> {
-    let spawn = |n| cluster.spawn(&format!("shard-{n}"), Shard::default(), "cpus:0.25;mem:64");
-    let shards: Vec<ActorRef> = (0..N_SHARDS).map(spawn).collect::<Result<_, _>>()?;
-    cluster.node().spawn("counters", Front { shards: shards.clone() })?;
+    let spawn = |name: String| cluster.spawn(&name, Shard::default(), RESOURCES);
+    let shards = shard_names().map(spawn).collect::<Result<_, _>>()?;
+    cluster.node().spawn("counters", Front::default())?;
     Ok((cluster.serve_http(listen)?, shards))
 }
 
-async fn interrupted() -> std::io::Result<()> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    tokio::select! {
-        interrupted = tokio::signal::ctrl_c() => interrupted,
-        _ = terminate.recv() => Ok(()),
-    }
-}
-
-/// Serves until SIGINT or SIGTERM, or until a shard has failed for good, which `shutdown` reports.
-fn serve(cluster: &Cluster, listen: &str) -> Result<(), Box<dyn Error>> {
-    let (address, shards) = start(cluster, listen)?;
-    println!("http://{address}/counters");
-    let failed = Future::select(shards.iter().map(ActorRef::exited));
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        tokio::select! {
-            interrupted = interrupted() => interrupted,
-            _ = failed => Ok(()),
-        }
-    })?;
-    Ok(())
-}
-
+/// Serves until SIGINT or SIGTERM, or until a shard has failed for good.
 fn run(types: ActorTypes) -> Result<(), Box<dyn Error>> {
-    let listen = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8000".to_owned());
+    let listen = std::env::args().nth(1).unwrap_or_else(|| format!("127.0.0.1:{PORT}"));
     let cluster = Cluster::from_env(types)?;
-    let served = serve(&cluster, &listen);
-    served.and(cluster.shutdown().wait(Duration::MAX)?.map_err(Box::from))
+    let (address, _) = start(&cluster, &listen)?;
+    let ended = cluster.shutdown_on_signal();
+    println!("http://{address}/counters");
+    Ok(ended.wait(Duration::MAX)??)
 }
 
 fn main() -> ExitCode {
-    // On an agent, this runs one shard, and does not return.
+    // On an agent, one of these two runs an actor, and does not return.
+    deployment().run_if_deployed();
     let types = register(ActorTypes::new()).run_if_executor();
     match run(types) {
         Ok(()) => ExitCode::SUCCESS,

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use crate::emulated::{self, LOOPBACK, SimulatedAgents};
 use crate::error::{ActorError, ConnectError, SpawnError};
+use crate::finder::Finder;
 use crate::key::SharedKey;
 use crate::launcher::{Launcher, Placement};
 use crate::mesos::{self, ConnectOptions};
@@ -73,7 +74,7 @@ impl Cluster {
     pub fn connect(types: ActorTypes, options: ConnectOptions) -> Result<Cluster, ConnectError> {
         // An executor that got this far would otherwise launch executors of its own.
         let types = types.run_if_executor();
-        let (node, launcher, replaced) = mesos::connect(options)?;
+        let (node, launcher, replaced) = mesos::connect(options, &types)?;
         let cluster = Cluster::new(node.reference(), Some(node), types, Arc::new(launcher))?;
         let this_copy = cluster.clone();
         replaced.on_complete(move |replaced| {
@@ -137,6 +138,7 @@ impl Cluster {
         types: ActorTypes,
         launcher: Arc<dyn Launcher>,
     ) -> Result<Cluster, ConnectError> {
+        node.spawn(Finder::ID, Finder::of_run(node.address()))?;
         node.spawn(GroupSync::ID, GroupSync::hub())?;
         // Each constructor gives its node a store.
         let store = node.state_store().ok_or(libprocess::SpawnError::ShuttingDown)?;
@@ -191,7 +193,7 @@ impl Cluster {
         let options = options.into();
         let spec = TaskSpec::new(&options)?;
         self.launcher.check(&spec)?;
-        let (start, result) = (self.types.encode(name, &actor)?, Arc::<FinalResult>::default());
+        let (start, result) = (self.types.encode(name, &actor, &options)?, Arc::<FinalResult>::default());
         let proxy =
             Proxy::new(self.launcher.clone(), self.store.clone(), start, spec, &options, result.clone());
 
@@ -233,6 +235,21 @@ impl Cluster {
             }
         }
         future
+    }
+
+    /// [Shuts down](Self::shutdown) when the program gets SIGTERM or SIGINT, or when an actor that has been spawned so far fails for
+    /// good. From now on, these signals no longer end the program. A simulation gets no signals.
+    pub fn shutdown_on_signal(&self) -> Future<Result<(), ActorError>> {
+        let mut causes = Vec::from_iter(self.real_node.as_ref().map(Node::termination_signal));
+        if let Phase::Running(actors) = &*self.phase.lock() {
+            let on_failure = |exit: Result<(), ActorError>| match exit {
+                Ok(()) => Future::failed(FutureError::Abandoned),
+                Err(_) => Future::ready(()),
+            };
+            causes.extend(actors.iter().map(|actor| actor.exited().map(on_failure).flatten()));
+        }
+        let cluster = self.clone();
+        Future::select(causes).outcome().map(move |_| cluster.shutdown()).flatten()
     }
 
     /// Ends the placed and the local actors at once, and closes the program's ports.

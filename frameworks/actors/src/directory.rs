@@ -32,21 +32,14 @@ impl Process for Lock {
 }
 
 impl Lock {
-    fn acquire(&mut self, ctx: &mut Context<Self>) -> Future<Result<(), StoreError>> {
-        if self.locked.is_some() {
-            return Future::ready(Ok(()));
-        }
-        let directory = self.directory.clone();
-        let opened = ctx.blocking(move || open(&directory));
-        ctx.map(opened, |lock, opened, _| lock.take(opened))
-    }
-
-    fn take(&mut self, opened: io::Result<File>) -> Result<(), StoreError> {
-        // Several actors load their state at once.
+    async fn acquire(&mut self, ctx: &mut Context<Self>) -> Result<(), StoreError> {
         if self.locked.is_some() {
             return Ok(());
         }
         let failed = |why: String| StoreError::Failed(format!("{}: {why}", self.directory.display()));
+        let directory = self.directory.clone();
+        let opened =
+            ctx.blocking(move || open(&directory)).await.map_err(|error| failed(error.to_string()))?;
         let file = opened.map_err(|error| failed(error.to_string()))?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
@@ -80,7 +73,7 @@ impl LockedStore {
         &self,
         request: impl FnOnce(&dyn StateStore) -> Future<Result<T, StoreError>> + Send + 'static,
     ) -> Future<Result<T, StoreError>> {
-        let (files, locked) = (self.files.clone(), self.lock.dispatch(Lock::acquire).flatten());
+        let (files, locked) = (self.files.clone(), self.lock.dispatch_async(Lock::acquire));
         let answer = locked.map(move |locked| match locked {
             Ok(()) => request(&*files),
             Err(error) => Future::ready(Err(error)),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use libprocess::{ExitReason, FutureError, StopError};
 
-/// Why a [`Cluster`](crate::Cluster) could not be created.
+/// Why a [`Cluster`](crate::Cluster) or a [`Team`](crate::Team) could not be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
@@ -19,6 +19,14 @@ pub enum ConnectError {
     Account(#[from] mesos_auth::InvalidAccounts),
     #[error(transparent)]
     Environment(#[from] libprocess::EnvironmentError),
+    #[error(transparent)]
+    Contexts(#[from] mesos_driver::contexts::ConfigError),
+    #[error("could not reach the team's actors with the context of `mesos login`: {0}")]
+    Login(String),
+    #[error(
+        "this process has `MESOS_ACTORS_KEY` or the arguments of a deployed actor, but is not a service of this release"
+    )]
+    NoService,
     #[error("set both `MESOS_PRINCIPAL` and `MESOS_SECRET`, or neither")]
     IncompleteAccount,
     #[error("could not set up the TLS key of this program's actors")]
@@ -29,6 +37,23 @@ pub enum ConnectError {
     Bind(#[from] mesos_driver::BindError),
     #[error(transparent)]
     Node(#[from] libprocess::StartError),
+    #[error(transparent)]
+    Spawn(#[from] libprocess::SpawnError),
+}
+
+/// Why an actor was not found.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum FindError {
+    #[error(
+        "no actor `{0}` has ever started; name a deployed one as `STACK/ACTOR`, without its team. `mesos ps` shows their states"
+    )]
+    Unknown(String),
+    #[error("could not ask the masters for an actor: {0}")]
+    Masters(String),
+    #[error("only the nodes of a `Cluster`, a `Deployment` or a `Team` can find actors")]
+    NoFinder(#[source] FutureError),
     #[error(transparent)]
     Spawn(#[from] libprocess::SpawnError),
 }

@@ -7,20 +7,26 @@ use std::time::Duration;
 
 use libprocess::daemon::{ASK_CANCELLED, DaemonContext};
 use libprocess::{
-    Context, Discarder, ExitReason, Future, FutureError, GroupSync, Message, NodeRef, Pid, Process, Promise,
-    SpawnError, StopError, Upid,
+    Context, Discarder, ExitReason, Future, FutureError, GroupSync, HandlerResult, Message, NodeRef, Pid,
+    Process, Promise, SpawnError, StopError, Timer, Upid,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::finder::Finder;
 use crate::http::HttpCall;
 use crate::state::ThroughProxy;
-use crate::types::{ActorTypes, Instance};
+use crate::types::{ActorTypes, Instance, symptom};
 
 pub(crate) const RELINK_DELAY: Duration = Duration::from_millis(200);
 /// How long the answer to a [`Poll`] waits for a busy actor.
 const POLL_WAIT: Duration = Duration::from_secs(1);
 /// How long the report of an exit waits for HTTP responses. The actor may have given the promise of one to another thread.
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+
+/// A host ends its actor when the program has not answered for this long. With the 4 s until a silence is noticed, that is before the
+/// masters replace a program that runs at most once, which takes 75 s.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Proxy to host: spawn the actor. Idempotent.
 #[derive(Clone, Serialize, Deserialize, Message)]
@@ -30,7 +36,13 @@ pub(crate) struct Start {
     pub(crate) type_name: String,
     #[serde(with = "serde_bytes")]
     pub(crate) state: Vec<u8>,
+    pub(crate) stuck_after: Option<Duration>,
 }
+
+/// Host to proxy, after a silence: is the program still there?
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = ())]
+pub(crate) struct Ping;
 
 /// Proxy to host: a message for the actor. It needs this envelope because a node may not send on behalf of another node.
 #[derive(Clone, Serialize, Deserialize, Message)]
@@ -54,6 +66,8 @@ pub(crate) struct Progress {
     pub(crate) n_received: u64,
     /// How many of them have left the actor's mailbox.
     pub(crate) n_handled: u64,
+    /// Whether the actor makes no progress on one message.
+    pub(crate) is_stuck: bool,
 }
 
 /// Proxy to host: the asker with this reply address has given up. Unlike a [`Forward`], it does not wait for the window.
@@ -91,11 +105,13 @@ pub(crate) struct Host {
     /// Set when the actor has exited, until that is reported.
     ending: Option<Ending>,
     exit: Option<Promise<Ending>>,
+    /// Set while the program does not answer. It ends the actor if it fires.
+    orphan_deadline: Option<Timer>,
 }
 
 impl Process for Host {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install_ask(Self::start);
+        ctx.install_ask_async(Self::start);
         ctx.install(Self::forward);
         ctx.install_ask(Self::poll);
         ctx.install(Self::cancel);
@@ -117,6 +133,11 @@ impl Process for Host {
 
     fn connection_lost(&mut self, _: &Upid, ctx: &mut Context<Self>) {
         ctx.delay(RELINK_DELAY, |host, ctx| ctx.link(&host.proxy));
+        self.await_program(ctx);
+    }
+
+    fn unresponsive(&mut self, _: &Upid, ctx: &mut Context<Self>) {
+        self.await_program(ctx);
     }
 }
 
@@ -141,30 +162,58 @@ impl Host {
             exited_during_stop: None,
             ending: None,
             exit: Some(exit),
+            orphan_deadline: None,
         };
+        node.spawn(Finder::ID, Finder::of_run(proxy.address()))?;
         let host = node.spawn(task_id, host)?;
         node.set_state_store(Arc::new(ThroughProxy { host: host.clone(), proxy }));
         Ok((host, exited.outcome().map(move |exit| node.shutdown().map(|()| exit.ok())).flatten()))
     }
 
     /// Learns the groups first, so that the actor's first `publish` reaches their members.
-    fn start(&mut self, start: Start, ctx: &mut Context<Self>) -> Future<()> {
+    async fn start(&mut self, start: Start, ctx: &mut Context<Self>) -> HandlerResult {
         let Ok(groups) = ctx.spawn(GroupSync::ID, GroupSync::leaf(self.proxy.address())) else {
             // The request is a repetition.
-            return Future::ready(());
+            return Ok(());
         };
         // This node ends with the actor, so no process on it can outlive the actor.
         ctx.confine_to(&start.name);
-        ctx.pause_mailbox();
         ctx.link(&self.proxy);
-        ctx.map(groups.dispatch(GroupSync::synchronize).flatten(), move |host, (), ctx| {
-            // Decoding runs the user's code. Its panic must count against the actor's restart limit.
-            match catch_unwind(AssertUnwindSafe(|| host.types.construct(&start, ctx))) {
-                Ok(Ok(actor)) => host.actor = Some(actor),
-                Ok(Err(error)) => host.finish(Ok(ExitReason::Failed(error.to_string())), ctx),
-                Err(_) => host.finish(Ok(ExitReason::Panicked("while decoding its state".to_owned())), ctx),
+        groups.dispatch(GroupSync::synchronize).flatten().await?;
+        // Decoding runs the user's code. Its panic must count against the actor's restart limit.
+        match catch_unwind(AssertUnwindSafe(|| self.types.construct(&start, ctx))) {
+            Ok(Ok(actor)) => {
+                if let Some(limit) = start.stuck_after {
+                    ctx.fail_if_stuck(&actor.upid, limit);
+                }
+                self.actor = Some(actor);
             }
-        })
+            Ok(Err(error)) => self.finish(Ok(ExitReason::Failed(error.to_string())), ctx),
+            Err(_) => self.finish(Ok(ExitReason::Panicked("while decoding its state".to_owned())), ctx),
+        }
+        Ok(())
+    }
+
+    /// An actor belongs to its run, so it does not outlive a program whose machine is lost.
+    fn await_program(&mut self, ctx: &mut Context<Self>) {
+        if self.orphan_deadline.is_none() {
+            self.orphan_deadline = Some(ctx.timeout(ORPHAN_TIMEOUT, |_, ctx| {
+                tracing::warn!(
+                    "ending the actor, because its program has not answered for {ORPHAN_TIMEOUT:?}"
+                );
+                ctx.terminate_self();
+            }));
+            self.ping(ctx);
+        }
+    }
+
+    fn ping(&mut self, ctx: &mut Context<Self>) {
+        // A continuation would make a stop wait for the program.
+        let answered = ctx.defer(|host, reply: Result<(), FutureError>, ctx| match reply {
+            Ok(()) => _ = host.orphan_deadline.take().map(|deadline| deadline.cancel()),
+            Err(_) => _ = ctx.delay(RELINK_DELAY, Self::ping),
+        });
+        ctx.ask(&self.proxy, Ping, PING_TIMEOUT).on_complete(move |reply| _ = answered.call(reply));
     }
 
     fn forward(&mut self, Forward { sequence, from, name, body }: Forward, ctx: &mut Context<Self>) {
@@ -199,6 +248,7 @@ impl Host {
 
     fn poll(&mut self, Poll: Poll, ctx: &mut Context<Self>) -> Future<Progress> {
         let Some(actor) = &self.actor else { return Future::ready(self.progress) };
+        self.progress.is_stuck = symptom(&actor.upid).is_some();
         let (n_received, (promise, caught_up)) = (self.progress.n_received, Promise::new());
         ctx.then((actor.barrier)(), move |host, passed, _| {
             if passed.is_ok() {

@@ -1,4 +1,4 @@
-//! The TLS key that one run of a program shares with the nodes of its actors, so that nobody else can send to its actors.
+//! The TLS key that one run of a program shares with its actors, or a team with its own, so that nobody else can send to them.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -6,31 +6,61 @@ use std::os::fd::AsRawFd;
 
 use libprocess::access::{AccessPolicy, PeerIdentity};
 use libprocess::{Node, NodeBuilder, Tls};
-use rcgen::CertificateParams;
+use rcgen::{CertificateParams, KeyPair};
 use rustix::fs::{MemfdFlags, memfd_create};
+use sha2::{Digest, Sha256};
+
+/// Followed by 32 random bytes, this is a private key in the format of RFC 8410, section 7.
+const ED25519_PKCS8_PREFIX: [u8; 16] =
+    [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+
+/// libprocess reads keys from files, but others may read a sandbox. See memfd_create(2).
+pub(crate) struct MemoryFile(File);
+
+impl MemoryFile {
+    pub(crate) fn new(contents: &str) -> io::Result<MemoryFile> {
+        let mut file = File::from(memfd_create("actors-key", MemfdFlags::CLOEXEC)?);
+        file.write_all(contents.as_bytes())?;
+        Ok(MemoryFile(file))
+    }
+
+    /// Valid while `self` exists.
+    pub(crate) fn path(&self) -> String {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd())
+    }
+}
 
 pub(crate) struct SharedKey {
     /// A self-signed certificate, and its private key.
     pub(crate) pem: String,
-    /// libprocess reads keys from files, but others may read a sandbox. See memfd_create(2).
-    file: File,
+    file: MemoryFile,
 }
 
 impl SharedKey {
     pub(crate) fn generate() -> io::Result<SharedKey> {
-        let key = mesos_auth::authority::generate_key().map_err(io::Error::other)?;
+        SharedKey::self_signed(&mesos_auth::authority::generate_key().map_err(io::Error::other)?)
+    }
+
+    /// Derives the key of a team from its secret. Ed25519 signs deterministically, so every holder gets the same certificate.
+    pub(crate) fn of_team(secret: &str) -> io::Result<SharedKey> {
+        let seed =
+            Sha256::new().chain_update("the TLS key of a team's actors\0").chain_update(secret).finalize();
+        let key =
+            KeyPair::try_from([&ED25519_PKCS8_PREFIX[..], &seed[..]].concat()).map_err(io::Error::other)?;
+        SharedKey::self_signed(&key)
+    }
+
+    fn self_signed(key: &KeyPair) -> io::Result<SharedKey> {
         // The certificate names no host, so it is accepted from any address.
-        let certificate = CertificateParams::default().self_signed(&key).map_err(io::Error::other)?;
+        let certificate = CertificateParams::default().self_signed(key).map_err(io::Error::other)?;
         SharedKey::from_pem(certificate.pem() + &key.serialize_pem())
     }
 
     pub(crate) fn from_pem(pem: String) -> io::Result<SharedKey> {
-        let mut file = File::from(memfd_create("actors-key", MemfdFlags::CLOEXEC)?);
-        file.write_all(pem.as_bytes())?;
-        Ok(SharedKey { pem, file })
+        Ok(SharedKey { file: MemoryFile::new(&pem)?, pem })
     }
 
-    /// Returns a builder for a node that talks only to holders of this key. The holders are one program, so they need no
+    /// Returns a builder for a node that talks only to holders of this key. The holders trust each other, so they need no
     /// callback, and the program may be behind NAT or a firewall.
     pub(crate) fn node(&self) -> NodeBuilder {
         let access = AccessPolicy { peer_identity: PeerIdentity::Certificate, ..AccessPolicy::default() };
@@ -39,7 +69,7 @@ impl SharedKey {
 
     /// Returns the settings for mutual TLS that trust only this key. The node must start while `self` exists.
     fn tls(&self) -> Tls {
-        let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
+        let path = self.file.path();
         // A node can outlive `self`, and by then the path may name another file, such as a pipe of the program.
         Tls { require_client_certificate: true, reload: false, ..Tls::new(&path, &path, &path) }
     }

@@ -70,7 +70,7 @@ impl Outbox {
     }
 
     /// Applies the answer to a poll that was sent when [`n_sent`](Self::n_sent) was `n_expected`.
-    pub(crate) fn acknowledge(&mut self, Progress { n_received, n_handled }: Progress, n_expected: u64) {
+    pub(crate) fn acknowledge(&mut self, Progress { n_received, n_handled, .. }: Progress, n_expected: u64) {
         self.n_received = n_received.min(self.n_sent).max(self.n_received);
         while self.n_acknowledged < n_handled.min(self.n_received)
             && let Some(message) = self.queue.pop_front()
@@ -122,13 +122,13 @@ mod tests {
             outbox.push(Upid::anonymous(), "half", vec![0; WINDOW_BYTES / 2]).unwrap();
         }
         assert_eq!(sent(&mut outbox), [0, 1]);
-        outbox.acknowledge(Progress { n_received: 2, n_handled: 0 }, 2);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 0, is_stuck: false }, 2);
         assert_eq!(sent(&mut outbox), [0; 0]);
-        outbox.acknowledge(Progress { n_received: 2, n_handled: 1 }, 2);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 1, is_stuck: false }, 2);
         assert_eq!(sent(&mut outbox), [2]);
-        outbox.acknowledge(Progress { n_received: 2, n_handled: 2 }, 3);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 2, is_stuck: false }, 3);
         assert_eq!(sent(&mut outbox), [2, 3]);
-        outbox.acknowledge(Progress { n_received: 2, n_handled: 2 }, 4);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 2, is_stuck: false }, 4);
         assert_eq!(outbox.into_unsent().map(|message| message.sequence).collect::<Vec<_>>(), [4, 5]);
     }
 

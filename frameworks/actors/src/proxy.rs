@@ -19,7 +19,7 @@ use libprocess::{
 use mesos_api::inspection::Inspection;
 
 use crate::error::ActorError;
-use crate::host::{ActorExited, Cancel, Ending, Forward, Poll, RELINK_DELAY, Start, Stop};
+use crate::host::{ActorExited, Cancel, Ending, Forward, Ping, Poll, RELINK_DELAY, Start, Stop};
 use crate::http::{self, HttpCall};
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher, Placement};
 use crate::outbox::Outbox;
@@ -68,6 +68,7 @@ pub(crate) struct Proxy {
     last_exit: ExitReason,
     is_exit_reported: bool,
     is_unresponsive: bool,
+    is_stuck: bool,
     outbox: Outbox,
     /// Set from the start of a poll until the host answers. It replaces the instance if it fires.
     poll_deadline: Option<Timer>,
@@ -86,6 +87,7 @@ impl Process for Proxy {
         ctx.install_from(Self::actor_exited);
         ctx.install_ask(Self::read_state);
         ctx.install_ask(Self::write_state);
+        ctx.install_ask(|_, Ping, _| ());
         ctx.install_fallback(Self::forward);
         ctx.route_with(
             "/",
@@ -152,6 +154,7 @@ impl Proxy {
             last_exit: ExitReason::Terminated,
             is_exit_reported: false,
             is_unresponsive: false,
+            is_stuck: false,
             outbox: Outbox::default(),
             poll_deadline: None,
             restarts: RestartHistory::new(options.restart),
@@ -230,12 +233,24 @@ impl Proxy {
                 _ if host.id() != proxy.task_id => {}
                 Ok(progress) => {
                     proxy.poll_deadline.take().map(|deadline| deadline.cancel());
+                    proxy.set_stuck(progress.is_stuck, ctx);
                     proxy.outbox.acknowledge(progress, n_expected);
                     proxy.flush(ctx);
                 }
                 Err(_) => Self::poll_after(RELINK_DELAY, host, ctx),
             });
         });
+    }
+
+    /// To its linkers, an actor that is stuck on one message does not respond.
+    fn set_stuck(&mut self, is_stuck: bool, ctx: &mut Context<Self>) {
+        let was_stuck = std::mem::replace(&mut self.is_stuck, is_stuck);
+        if is_stuck && !was_stuck {
+            tracing::warn!(actor = self.start.name, "an actor is stuck on one message");
+        }
+        if is_stuck || was_stuck {
+            ctx.report_responsive(!is_stuck);
+        }
     }
 
     /// Tells the linkers until the host answers. The link cannot say when that is, because it may be lost meanwhile.
@@ -264,7 +279,9 @@ impl Proxy {
 
     fn launch_after(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         self.task_id = format!("{}.{:08x}", self.start.name, ctx.uuid().as_fields().0);
-        (self.is_exit_reported, self.is_unresponsive) = (false, false);
+        self.is_exit_reported = false;
+        self.is_unresponsive = false;
+        self.is_stuck = false;
         let task_id = self.task_id.clone();
         let request = LaunchRequest {
             task_id: task_id.clone(),

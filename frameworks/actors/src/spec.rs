@@ -28,6 +28,7 @@ pub struct ActorOptions {
     /// compares instances counts this program's actors that have the same constraint. In one process there is no placement.
     pub constraints: Vec<String>,
     /// Applies when the actor exits or its process dies. The loss of an agent does not count against the limit.
+    /// Set its `stuck_after` to replace an actor that makes no progress on one message.
     pub restart: RestartPolicy,
     /// How long [`ActorRef::stop`](crate::ActorRef::stop) waits for queued messages and their work. The default is 10 s.
     pub stop_timeout: Duration,

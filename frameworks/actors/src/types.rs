@@ -1,15 +1,16 @@
 //! `ActorTypes`: how an executor turns a type's name and its encoded state back into an actor.
 
 use std::any::{TypeId, type_name};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use libprocess::{Context, Future, Process, Upid, codec};
+use libprocess::{Context, Future, Process, STUCK_AFTER, Upid, codec};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::SpawnError;
 use crate::host::{Host, Start};
+use crate::spec::ActorOptions;
 
 const MAX_STATE_BYTES: usize = 32 << 20;
 /// Bounds the threads and file descriptors when all actors run in one process.
@@ -22,6 +23,26 @@ pub(crate) struct Instance {
     pub(crate) upid: Upid,
     /// Returns a future that resolves when the actor has handled what is in its mailbox now.
     pub(crate) barrier: Box<dyn Fn() -> Future<()> + Send>,
+}
+
+impl Instance {
+    /// Spawns `actor` as a child, on a thread of its own.
+    pub(crate) fn spawn<P: Process>(
+        name: &str,
+        actor: P,
+        ctx: &mut Context<impl Process>,
+    ) -> Result<Instance, libprocess::SpawnError> {
+        let thread = ThreadLease::least_used();
+        let actor = ctx.spawn_dedicated_child(&format!("actor-{}", thread.0), name, actor)?;
+        actor.exited().on_complete(|_| drop(thread));
+        Ok(Instance { upid: actor.upid().clone(), barrier: Box::new(move || actor.dispatch(|_, _| ())) })
+    }
+}
+
+/// Says on which message a local process is stuck, if it is.
+pub(crate) fn symptom(actor: &Upid) -> Option<String> {
+    let busy = actor.busy_with().filter(|busy| busy.elapsed >= STUCK_AFTER)?;
+    Some(format!("it has been handling `{}` for more than {STUCK_AFTER:?}", busy.handler))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -50,17 +71,22 @@ impl ActorTypes {
     pub fn register<P: Process + Serialize + DeserializeOwned>(mut self) -> ActorTypes {
         let construct: Constructor = |start, ctx| {
             let actor: P = codec::decode(&start.type_name, &start.state)?;
-            let thread = ThreadLease::least_used();
-            let actor =
-                ctx.spawn_dedicated_child(&format!("actor-{}", thread.0), start.name.as_str(), actor)?;
-            actor.exited().on_complete(|_| drop(thread));
-            Ok(Instance { upid: actor.upid().clone(), barrier: Box::new(move || actor.dispatch(|_, _| ())) })
+            Ok(Instance::spawn(&start.name, actor, ctx)?)
         };
         self.0.insert(type_name::<P>(), (TypeId::of::<P>(), construct));
         self
     }
 
-    pub(crate) fn encode<P: Process + Serialize>(&self, name: &str, actor: &P) -> Result<Start, SpawnError> {
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        self.0.keys().map(|&name| name.to_owned()).collect()
+    }
+
+    pub(crate) fn encode<P: Process + Serialize>(
+        &self,
+        name: &str,
+        actor: &P,
+        options: &ActorOptions,
+    ) -> Result<Start, SpawnError> {
         // Type names are not guaranteed to be unique.
         if self.0.get(type_name::<P>()).is_none_or(|(id, _)| *id != TypeId::of::<P>()) {
             return Err(SpawnError::UnknownType(type_name::<P>()));
@@ -70,7 +96,12 @@ impl ActorTypes {
         if state.len() > MAX_STATE_BYTES {
             return Err(SpawnError::StateTooLarge(state.len()));
         }
-        Ok(Start { name: name.to_owned(), type_name: type_name::<P>().to_owned(), state })
+        Ok(Start {
+            name: name.to_owned(),
+            type_name: type_name::<P>().to_owned(),
+            state,
+            stuck_after: options.restart.stuck_after,
+        })
     }
 
     /// Spawns the actor as a child of the host.

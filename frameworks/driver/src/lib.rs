@@ -21,6 +21,8 @@
 mod address;
 mod backoff;
 mod command;
+#[cfg(feature = "contexts")]
+pub mod contexts;
 mod executor;
 mod fit;
 mod outcome;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::daemon::DaemonContext;
-use libprocess::http::{Body, HeaderValue, Method, Outgoing, Response, StatusCode, header};
+use libprocess::http::{Body, HeaderName, HeaderValue, Method, Outgoing, Response, StatusCode, header};
 use libprocess::{Context, Future, Node, Pid, Process, SpawnError, Upid};
+use mesos_api::actors::{Adoption, KEY_HEADER, TeamKey};
 use mesos_api::store::{List, Query, Store, StoreError, Transaction, TransactionResponse, Version};
 use mesos_auth::Account;
 use mesos_detector::{Follower, Leader, Masters};
@@ -17,8 +18,20 @@ const LIST_MAX: usize = 256 << 20;
 /// The maximum long-poll duration. A connection is closed if its response takes longer than 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// A principal's entries in the leading master's store.
-pub struct MastersStore(Pid<Connection>);
+/// The entries of a principal, or of a team, in the leading master's store.
+pub struct MastersStore {
+    connection: Pid<Connection>,
+    owner: Owner,
+}
+
+enum Owner {
+    Principal,
+    /// Without its `key`, the principal must be a member.
+    Team {
+        name: String,
+        key: Option<String>,
+    },
+}
 
 impl MastersStore {
     /// Spawns a process on `node` that tracks the leading master.
@@ -33,14 +46,49 @@ impl MastersStore {
     ) -> Result<Arc<MastersStore>, SpawnError> {
         let connection = Connection { follower: Follower::new(masters), account };
         let id = libprocess::Id::prefix("store");
-        Ok(Arc::new(MastersStore(node.spawn(id, connection)?)))
+        Ok(Arc::new(MastersStore { connection: node.spawn(id, connection)?, owner: Owner::Principal }))
+    }
+
+    /// Returns the entries of a team, over the same connection. `key` is that of the team's [actors](mesos_api::actors), and takes the
+    /// place of an account.
+    pub fn of_team(&self, team: &str, key: Option<&str>) -> Arc<MastersStore> {
+        let owner = Owner::Team { name: team.to_owned(), key: key.map(str::to_owned) };
+        Arc::new(MastersStore { connection: self.connection.clone(), owner })
+    }
+
+    /// Returns the key of a team's actors, which the masters create on first use. `team` defaults to the account's.
+    pub fn team_key(&self, team: Option<&str>) -> Future<Result<TeamKey, StoreError>> {
+        let query = team.map(|team| format!("?team={}", percent_encode(team))).unwrap_or_default();
+        self.send_request(post(format!("/master/actors/key{query}"), &()))
+    }
+
+    /// See [`Adoption`].
+    pub fn adopt(&self, adoption: &Adoption) -> Future<Result<(), StoreError>> {
+        self.send_request(post("/master/actors/adopt".to_owned(), adoption))
+    }
+
+    /// Returns the path of the entries, with the start of a query.
+    fn path(&self) -> String {
+        match &self.owner {
+            Owner::Principal => "/master/store?".to_owned(),
+            Owner::Team { name, key: None } => format!("/master/store?team={}&", percent_encode(name)),
+            Owner::Team { name, key: Some(_) } => {
+                format!("/master/actors/store?team={}&", percent_encode(name))
+            }
+        }
     }
 
     fn send_request<T: DeserializeOwned + Send + 'static>(
         &self,
-        request: Outgoing,
+        mut request: Outgoing,
     ) -> Future<Result<T, StoreError>> {
-        let answer = self.0.dispatch(move |connection, ctx| connection.send_request(request, ctx)).flatten();
+        if let Owner::Team { key: Some(key), .. } = &self.owner
+            && let (Ok(name), Ok(key)) = (HeaderName::try_from(KEY_HEADER), HeaderValue::try_from(key))
+        {
+            request.headers.insert(name, key);
+        }
+        let answer =
+            self.connection.dispatch(move |connection, ctx| connection.send_request(request, ctx)).flatten();
         answer.outcome().map(|answer| match answer {
             Ok(answer) => read(answer),
             Err(_) => Err(StoreError::Unavailable("this process is shutting down".to_owned())),
@@ -50,7 +98,7 @@ impl MastersStore {
 
 impl Store for MastersStore {
     fn list(&self, query: Query) -> Future<Result<List, StoreError>> {
-        let mut path = format!("/master/store?prefix={}", percent_encode(&query.prefix));
+        let mut path = format!("{}prefix={}", self.path(), percent_encode(&query.prefix));
         if let Some((version, wait)) = query.changed {
             path += &format!("&unless={version}&wait={}ms", wait.min(WAIT_MAX).as_millis());
         }
@@ -58,14 +106,17 @@ impl Store for MastersStore {
     }
 
     fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {
-        // Serializing strings cannot fail.
-        let body = serde_json::to_vec(&change).unwrap_or_default();
-        let mut request =
-            Outgoing { method: Method::POST, body: body.into(), ..Outgoing::get("/master/store") };
-        request.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        self.send_request(request)
+        self.send_request(post(self.path().trim_end_matches(['?', '&']).to_owned(), &change))
             .map(|changed: Result<TransactionResponse, _>| changed.map(|changed| changed.version))
     }
+}
+
+fn post(path: String, body: &impl serde::Serialize) -> Outgoing {
+    // Serializing strings cannot fail.
+    let body = serde_json::to_vec(body).unwrap_or_default();
+    let mut request = Outgoing { method: Method::POST, body: body.into(), ..Outgoing::get(path) };
+    request.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    request
 }
 
 fn read<T: DeserializeOwned>(answer: Response) -> Result<T, StoreError> {
@@ -81,7 +132,7 @@ fn read<T: DeserializeOwned>(answer: Response) -> Result<T, StoreError> {
     Err(match answer.status {
         StatusCode::CONFLICT => StoreError::Conflict(why),
         StatusCode::NOT_FOUND => {
-            StoreError::Refused("these masters have no framework state store".to_owned())
+            StoreError::Refused("the masters have no such store, or are older than this program".to_owned())
         }
         // This process stalled in the middle of the request.
         StatusCode::REQUEST_TIMEOUT => StoreError::Unavailable(why),

@@ -122,6 +122,7 @@ pub struct Master {
     cluster: Cluster,
     streams: EventStreams,
     reads: Reads,
+    actor_keys: crate::team_store::SeenKeys,
     /// Incremented on every event. A cached response with the same version is up to date.
     version: u64,
     started: Time,
@@ -212,6 +213,7 @@ impl Process for Master {
         ctx.serve(endpoints::SCHEDULER_API, Self::scheduler);
         ctx.serve(endpoints::OPERATOR_API, Self::operator);
         ctx.serve(endpoints::STORE, Self::store);
+        ctx.serve(endpoints::ACTORS_STORE, Self::actors_store);
         ctx.serve(endpoints::STATE, Self::state);
         ctx.serve(endpoints::STATE_SUMMARY, Self::state_summary);
         ctx.serve(endpoints::SLAVES, Self::slaves);
@@ -305,6 +307,7 @@ impl Master {
             cluster,
             streams: EventStreams::default(),
             reads: Reads::default(),
+            actor_keys: Default::default(),
             acknowledgements: Acknowledgements::default(),
             version: 0,
             started: Time::EPOCH,

@@ -133,7 +133,7 @@ impl Identity {
         let issuance =
             Issuance { keys: keyring.get(), managed, peer, now: ctx.wall_time().as_secs_f64() as u64 };
         let authenticated =
-            ctx.blocking(move || issuance.authenticate(&request.body).map(|it| (issuance, it)));
+            ctx.try_blocking(move || issuance.authenticate(&request.body).map(|it| (issuance, it)));
         let response = ctx.and_then(authenticated, move |this, authenticated, ctx| match authenticated {
             Ok((issuance, applicant)) => this.sign_and_record(issuance, applicant, ctx),
             Err(error) => Future::ready(error.response()),
@@ -156,7 +156,7 @@ impl Identity {
                 "too many certificate requests; retry",
             ));
         }
-        let signed = ctx.blocking(move || issuance.sign(applicant));
+        let signed = ctx.try_blocking(move || issuance.sign(applicant));
         let node = name.clone();
         let recorded = ctx.and_then(signed, move |this, signed, ctx| {
             this.edit_directory(ctx, move |directory| {

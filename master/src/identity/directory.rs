@@ -57,53 +57,41 @@ impl Writer {
     }
 
     /// A revocation that was confirmed must outlast the loss of the registry. A full disk must not prevent one.
-    fn store_copy(&self, ctx: &mut Context<Self>) -> Future<()> {
+    async fn store_copy(&self, ctx: &mut Context<Self>) {
         let managed = self.managed.clone();
-        ctx.blocking(move || {
-            if let Some(Err(error)) = managed.keyring().map(|it| it.store_copy(&managed.directory)) {
-                tracing::warn!(%error, "could not store the copy of the directory");
-            }
-        })
+        let stored =
+            ctx.try_blocking(move || managed.keyring().map(|keyring| keyring.store_copy(&managed.directory)));
+        if let Ok(Some(Err(error))) = stored.await {
+            tracing::warn!(%error, "could not store the copy of the directory");
+        }
     }
 
-    fn edit<T: Send + 'static, E: Send + 'static>(
+    async fn edit<T, E>(
         &mut self,
-        edit: impl FnOnce(&mut Directory) -> Result<T, E> + Send + 'static,
+        edit: impl FnOnce(&mut Directory) -> Result<T, E>,
         ctx: &mut Context<Self>,
-    ) -> Future<Result<T, EditError<E>>> {
-        ctx.pause_mailbox();
+    ) -> Result<T, EditError<E>> {
         // Only a leader is sure to have the latest directory, which matters for an edit that changes nothing.
-        ctx.and_then(self.master.snapshot(), |this, cluster, ctx| {
-            let Ok(cluster) = cluster else { return Future::ready(Err(EditError::Unavailable)) };
-            let old = this.managed.directory.committed();
-            let mut new = Directory::clone(&this.managed.directory.get());
-            // No edit sees a directory that lacks what a restore has lost.
-            new.skip_reported_ids(cluster.allocated_ids);
-            let allocated = new.allocated_ids();
-            let value = match edit(&mut new) {
-                Ok(value) => value,
-                Err(error) => return Future::ready(Err(EditError::Rejected(error))),
-            };
-            // Without any IDs, the backup was of a cluster that had no teams.
-            let awaits_reports = cluster.is_restore_pending()
-                && !cluster.recovered.is_empty()
-                && allocated != Default::default();
-            if awaits_reports && new.allocated_ids() != allocated {
-                return Future::ready(Err(EditError::AgentsMissing));
-            }
-            new.count_demotions(&old);
-            let Some(patch) = old.diff(&new) else { return Future::ready(Ok(value)) };
-            let operation = RegistryOperation::PatchDirectory(Box::new(patch)).into();
-            let applied =
-                this.master.registrar(move |registrar, ctx| registrar.apply(operation, ctx)).flatten();
-            ctx.and_then(applied, |this, applied, ctx| match applied {
-                Ok(Ok(())) => {
-                    let stored = this.store_copy(ctx);
-                    ctx.map(stored, |_, (), _| Ok(value))
-                }
-                _ => Future::ready(Err(EditError::Unavailable)),
-            })
-        })
+        let Ok(Ok(cluster)) = self.master.snapshot().await else { return Err(EditError::Unavailable) };
+        let old = self.managed.directory.committed();
+        let mut new = Directory::clone(&self.managed.directory.get());
+        // No edit sees a directory that lacks what a restore has lost.
+        new.skip_reported_ids(cluster.allocated_ids);
+        let allocated = new.allocated_ids();
+        let value = edit(&mut new).map_err(EditError::Rejected)?;
+        // Without any IDs, the backup was of a cluster that had no teams.
+        let awaits_reports =
+            cluster.is_restore_pending() && !cluster.recovered.is_empty() && allocated != Default::default();
+        if awaits_reports && new.allocated_ids() != allocated {
+            return Err(EditError::AgentsMissing);
+        }
+        new.count_demotions(&old);
+        let Some(patch) = old.diff(&new) else { return Ok(value) };
+        let operation = RegistryOperation::PatchDirectory(Box::new(patch)).into();
+        let applied = self.master.registrar(move |registrar, ctx| registrar.apply(operation, ctx)).flatten();
+        let Ok(Ok(Ok(()))) = applied.await else { return Err(EditError::Unavailable) };
+        self.store_copy(ctx).await;
+        Ok(value)
     }
 }
 
@@ -121,10 +109,13 @@ impl Identity {
         }
         self.n_edits += 1;
         let (promise, result) = Promise::new();
-        ctx.then(writer.dispatch(|writer, ctx| writer.edit(edit, ctx)).flatten(), |this, edited, _| {
-            this.n_edits -= 1;
-            promise.set(edited.unwrap_or(Err(EditError::Unavailable)));
-        });
+        ctx.then(
+            writer.dispatch_async(async |writer, ctx| writer.edit(edit, ctx).await),
+            |this, edited, _| {
+                this.n_edits -= 1;
+                promise.set(edited.unwrap_or(Err(EditError::Unavailable)));
+            },
+        );
         result
     }
 }

@@ -1,6 +1,7 @@
 //! The identity actor: serves and changes the directory of a managed cluster, which has its accounts, teams, nodes and secrets.
 
 mod accounts;
+mod actors;
 mod certificates;
 mod directory;
 mod login;
@@ -53,6 +54,8 @@ impl Process for Identity {
         ctx.serve(endpoints::TEAMS, master.on_leader(Self::teams));
         ctx.serve(endpoints::DEFAULT_TEAM, master.on_leader(Self::default_team));
         ctx.serve(endpoints::SECRETS, master.on_leader(Self::secrets));
+        ctx.serve(endpoints::ACTORS_KEY, master.on_leader(Self::actors_key));
+        ctx.serve(endpoints::ADOPT_STATE, master.on_leader(Self::adopt_state));
         ctx.serve(endpoints::NODES, master.on_leader(Self::nodes));
         ctx.serve(endpoints::REMOVE_NODE, master.on_leader(Self::remove_node));
         ctx.serve(endpoints::LEAVE, master.on_leader(Self::leave));

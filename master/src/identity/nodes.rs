@@ -73,7 +73,7 @@ impl Identity {
         self.for_node_admin(&call, ctx, |this, directory, ctx| {
             let members = this.members(ctx);
             let response = ctx.and_then(members, |_, members, ctx| {
-                ctx.blocking(move || {
+                ctx.try_blocking(move || {
                     let of_agents = cluster.agents().filter(|it| !it.is_absent()).filter_map(|it| {
                         Some((it.pid.certificate()?.to_owned(), product_version_of(&it.version).into_owned()))
                     });
@@ -103,7 +103,7 @@ impl Identity {
     pub(super) fn leave(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
         let LeaderRequest { request, cluster, .. } = call;
         let Some(managed) = self.security.managed.clone() else { return not_managed().into() };
-        let authenticated = ctx.blocking(move || {
+        let authenticated = ctx.try_blocking(move || {
             let LeaveRequest { csr, step } = serde_json::from_slice(&request.body).ok()?;
             let (key, keys) = (NodeKey::from_csr(&csr).ok()?, managed.keyring()?.get());
             let name = key.is_for(keys.authority.anchor()).then(|| key.name(NodeRole::Agent))?;
@@ -208,7 +208,7 @@ impl Identity {
     pub(super) fn merge_copy(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
         let body = call.request.body.clone();
         self.for_node_admin(&call, ctx, |_, _, ctx| {
-            let copy = ctx.blocking(move || Directory::decode_copy(&body));
+            let copy = ctx.try_blocking(move || Directory::decode_copy(&body));
             let response = ctx.and_then(copy, |this, copy, ctx| match copy {
                 Ok(copy) => this.edit_nodes(Response::ok(), ctx, move |directory| {
                     directory.merge_copy(&copy);

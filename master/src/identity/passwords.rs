@@ -62,7 +62,7 @@ impl Identity {
     ) -> Answer {
         let (promise, response) = Promise::<Future<Response>>::new();
         let job: Job = Box::new(move |ctx| {
-            let done = ctx.blocking(work);
+            let done = ctx.try_blocking(work);
             ctx.then(done, move |this, done, ctx| {
                 // After a panic, the dropped promise responds with 500.
                 if let Ok(done) = done {

@@ -21,7 +21,7 @@ impl Identity {
         let Some(keyring) = self.keyring() else { return not_managed().into() };
         self.for_node_admin(&call, ctx, |this, directory, ctx| match call.request.method {
             Method::POST => this.rotate(keyring, directory, call.cluster.masters().len().max(1), ctx).into(),
-            _ => ctx.blocking(move || json(&status(&keyring.get(), &directory))).into(),
+            _ => ctx.try_blocking(move || json(&status(&keyring.get(), &directory))).into(),
         })
     }
 
@@ -50,7 +50,7 @@ impl Identity {
                 Err(error) => return Future::ready(error.response(status_of)),
             };
             let now = ctx.wall_time().as_secs_f64() as u64;
-            ctx.blocking(move || {
+            ctx.try_blocking(move || {
                 match old.rotated(before.key_generation, now).and_then(|new| keyring.advance(new)) {
                     Ok(()) => json(&status(&keyring.get(), &before)),
                     Err(error) => Response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
@@ -78,7 +78,7 @@ impl Identity {
                 ),
             }
         };
-        ctx.blocking(respond).into()
+        ctx.try_blocking(respond).into()
     }
 
     /// Moves some secrets to the newest cluster key, once every master has it.

@@ -35,7 +35,7 @@ impl Identity {
             }
             return request.json(json!(keyring.get().fingerprint_key(team)).to_string()).into();
         }
-        let rows = ctx.blocking(move || {
+        let rows = ctx.try_blocking(move || {
             let rows = managed.directory.get().secret_rows(|team| permissions.has_level(team, Level::Viewer));
             request.json(json!(rows).to_string())
         });

@@ -2,6 +2,7 @@
 
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future, quoted};
+use mesos_api::actors::STATE_SUFFIX;
 use mesos_api::store::Version;
 use mesos_api::team_ids::TeamIds;
 use mesos_auth::Permissions;
@@ -121,8 +122,13 @@ impl Identity {
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
         let prefix = format!("services:/{name}/");
+        let owner = crate::team_store::owner(&name);
         let stored = self.master.registrar(move |registrar, _| {
-            (registrar.entries_of("services")?.version_below(&prefix) != Version::NONE).then_some("services")
+            if registrar.entries_of("services")?.version_below(&prefix) != Version::NONE {
+                return Some("services");
+            }
+            let entries = registrar.entries_of(&owner)?.list("").entries;
+            entries.keys().any(|name| name.ends_with(STATE_SUFFIX)).then_some("states of actors")
         });
         ctx.and_then(stored.outcome(), move |this, stored, ctx| {
             let Ok(stored) = stored else { return Future::ready(no_leader()) };

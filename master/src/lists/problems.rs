@@ -1,5 +1,6 @@
 //! Cluster problems that need an operator's attention, each described in one sentence.
 
+mod actors;
 mod capacity;
 mod defects;
 mod kind;
@@ -206,6 +207,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(storage_faults(seen).take(PER_KIND_MAX));
     all.extend(absent_schedulers(seen).into_iter().take(PER_KIND_MAX));
     all.extend(failed_tasks(seen));
+    all.extend(actors::stuck(seen).take(PER_KIND_MAX));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
     all.extend(held_offers(seen).take(PER_KIND_MAX));
     all.extend(roles_without_their_guarantee(seen).take(PER_KIND_MAX));

@@ -33,8 +33,14 @@ pub(crate) struct ServiceTable {
 
 impl Process for ServiceTable {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install_raw(TableUpdate::name(), Self::table_update);
-        ctx.install_from(Self::table_request);
+        ctx.install_raw(TableUpdate::name(), |_, from, _, body, ctx| {
+            let from = from.clone();
+            ctx.run_async(async |this, ctx| this.table_update(from, body, ctx).await);
+        });
+        ctx.install_from(|_, from, request, ctx| {
+            let from = from.clone();
+            ctx.run_async(async |this, ctx| this.table_request(from, request, ctx).await);
+        });
         ctx.open_to(&[Peer::Member], |ctx| ctx.install_raw(RouterStatus::name(), Self::router_status));
     }
 }
@@ -51,50 +57,41 @@ impl ServiceTable {
         }
     }
 
-    /// Continues the current message with a new snapshot, or with `None` if this master may not act.
-    fn with_snapshot(
-        &self,
-        ctx: &mut Context<Self>,
-        then: impl FnOnce(&mut Self, Option<&Snapshot>, &mut Context<Self>) + Send + 'static,
-    ) {
-        ctx.pause_mailbox();
-        ctx.then(self.master.snapshot(), |this, cluster, ctx| {
-            let reports = std::mem::take(&mut this.reports);
-            this.n_report_bytes = 0;
-            let Ok(Ok(cluster)) = cluster else { return then(this, None, ctx) };
-            if this.term != cluster.master_id() {
-                (this.term, this.distribution) = (cluster.master_id().to_owned(), Distribution::default());
-            }
-            if !reports.is_empty() {
-                this.apply(&reports, &cluster);
-            }
-            then(this, Some(&cluster), ctx);
-        });
+    /// Applies the waiting reports. Returns a new snapshot, or `None` if this master may not act.
+    async fn catch_up(&mut self) -> Option<Snapshot> {
+        let reports = std::mem::take(&mut self.reports);
+        self.n_report_bytes = 0;
+        let cluster = self.master.snapshot().await.ok()?.ok()?;
+        if self.term != cluster.master_id() {
+            self.term = cluster.master_id().to_owned();
+            self.distribution = Distribution::default();
+        }
+        if !reports.is_empty() {
+            self.apply(&reports, &cluster);
+        }
+        Some(cluster)
     }
 
-    /// Handles a [`TableUpdate`]. The scheduler repeats it at least once a second, so the distribution needs no timer.
-    fn table_update(&mut self, from: &Upid, _: &str, body: Bytes, ctx: &mut Context<Self>) {
-        let from = from.clone();
-        self.with_snapshot(ctx, move |this, cluster, ctx| {
-            let Some(cluster) = cluster else {
-                return ctx.send(
-                    from,
-                    TableStatus { received: this.distribution.all().revision(), ..Default::default() },
-                );
-            };
-            // The master's own scheduler takes precedence.
-            if !from.is_on_same_node(ctx.upid())
-                && let Err(refusal) = this.authorize(&from, cluster)
-            {
-                return ctx.send(from, TableStatus { refusal: Some(refusal), ..Default::default() });
-            }
-            match TableUpdate::decode(&body) {
-                Ok(update) => this.distribution.receive(update, ctx.now(), || ctx.uuid().as_u64_pair().0),
-                Err(error) => return tracing::warn!(%from, %error, "ignoring an invalid service table"),
-            }
-            let status = this.distribute(cluster, ctx);
-            ctx.send(from, status);
-        });
+    /// Handles an encoded [`TableUpdate`]. The scheduler repeats it at least once a second, so the distribution needs no timer.
+    async fn table_update(&mut self, from: Upid, body: Bytes, ctx: &mut Context<Self>) {
+        let Some(cluster) = self.catch_up().await else {
+            return ctx.send(
+                from,
+                TableStatus { received: self.distribution.all().revision(), ..Default::default() },
+            );
+        };
+        // The master's own scheduler takes precedence.
+        if !from.is_on_same_node(ctx.upid())
+            && let Err(refusal) = self.authorize(&from, &cluster)
+        {
+            return ctx.send(from, TableStatus { refusal: Some(refusal), ..Default::default() });
+        }
+        match TableUpdate::decode(&body) {
+            Ok(update) => self.distribution.receive(update, ctx.now(), || ctx.uuid().as_u64_pair().0),
+            Err(error) => return tracing::warn!(%from, %error, "ignoring an invalid service table"),
+        }
+        let status = self.distribute(&cluster, ctx);
+        ctx.send(from, status);
     }
 
     fn distribute(&mut self, cluster: &Snapshot, ctx: &mut Context<Self>) -> TableStatus {
@@ -147,7 +144,7 @@ impl ServiceTable {
         // A copy, because `body` is a slice of the connection's buffer.
         self.reports.insert(from.clone(), (from.clone(), Bytes::copy_from_slice(&body)));
         if self.n_report_bytes > REPORT_BYTES_MAX {
-            self.with_snapshot(ctx, |_, _, _| {});
+            ctx.run_async(async |this, _| drop(this.catch_up().await));
         }
     }
 
@@ -163,21 +160,15 @@ impl ServiceTable {
     }
 
     /// Answers only masters, because the table names the services of all teams.
-    fn table_request(&mut self, from: &Upid, request: TableRequest, ctx: &mut Context<Self>) {
-        let from = from.clone();
-        self.with_snapshot(ctx, move |this, cluster, ctx| {
-            // A table of an earlier term may be older than the asker's.
-            let is_current = cluster.is_some();
-            let verified = this
-                .master
-                .registrar(move |registrar, ctx| registrar.is_on_master(&from, ctx).then_some(from));
-            ctx.then(verified, move |this, verified, ctx| {
-                if let Ok(Some(from)) = verified {
-                    let none = Distribution::default();
-                    let table = if is_current { this.distribution.all() } else { none.all() };
-                    ctx.send(from, table.update_since(request.since));
-                }
-            });
-        });
+    async fn table_request(&mut self, from: Upid, request: TableRequest, ctx: &mut Context<Self>) {
+        // A table of an earlier term may be older than the asker's.
+        let is_current = self.catch_up().await.is_some();
+        let verified =
+            self.master.registrar(move |registrar, ctx| registrar.is_on_master(&from, ctx).then_some(from));
+        if let Ok(Some(from)) = verified.await {
+            let none = Distribution::default();
+            let table = if is_current { self.distribution.all() } else { none.all() };
+            ctx.send(from, table.update_since(request.since));
+        }
     }
 }

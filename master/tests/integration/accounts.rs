@@ -221,6 +221,8 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("POST", "/master/create-volumes", form("volumes", disk.clone()), 400),
         ("POST", "/master/destroy-volumes", form("volumes", disk), 400),
         ("POST", "/master/teardown", "frameworkId=none".to_owned(), 400),
+        ("POST", "/master/actors/key", String::new(), 400),
+        ("POST", "/master/actors/adopt", "{}".to_owned(), 400),
         ("GET", "/master/masters/backup", String::new(), 200),
         ("GET", "/audit", String::new(), 409),
         ("POST", "/master/masters/accept", "[]".to_owned(), 200),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// From the bottom.
 const LAYERS: [&[&str]; 9] = [
-    &["stored_services"],
+    &["stored_services", "team_store"],
     &["cluster", "endpoints", "health", "redirect"],
     &["flags", "snapshot"],
     &["views"],

@@ -6,12 +6,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use clap::Args;
+use clap::{Args, Subcommand};
 use libprocess::inspect::{Activity, FlowActivity};
 use mesos_api::views::AgentRow;
 use mesos_client::HttpClient;
 use mesos_detector::HostPort;
 
+use super::actor_state::{self, StateFlags};
 use crate::client::{Client, ClusterFlags, classify, percent_encode};
 use crate::error::CommandError;
 use crate::output::{Rows, number, outln, print};
@@ -28,6 +29,7 @@ const ACTIVITY: Endpoint = ("/__processes__/activity", "activity");
 const METRICS: Endpoint = ("/metrics", "metrics");
 
 #[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
   mesos actors                     the actors of the leading master, during one second
   mesos actors a71 --for 5s        the actors of an agent
@@ -38,6 +40,8 @@ const METRICS: Endpoint = ("/metrics", "metrics");
 QUEUED is the number of events that wait for an actor. BUSY is the share of the time that it spent in its handlers. DROPPED counts the
 messages that it could not be given since it started. Timers and results of futures are shown as `(dispatch)`.")]
 pub(crate) struct ActorsFlags {
+    #[command(subcommand)]
+    command: Option<ActorsCommand>,
     /// An agent's hostname or ID, the HOST:PORT of any master or agent, or the name or task ID of a placed actor. By default, the leading master.
     #[arg(value_name = "NODE")]
     node: Option<String>,
@@ -57,6 +61,12 @@ pub(crate) struct ActorsFlags {
     cluster: ClusterFlags,
 }
 
+#[derive(Subcommand, Debug, Clone)]
+enum ActorsCommand {
+    /// List or delete the state that actors have saved.
+    State(Box<StateFlags>),
+}
+
 fn duration(text: &str) -> anyhow::Result<Duration> {
     let duration = flags::duration(text)?;
     anyhow::ensure!(
@@ -67,6 +77,9 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
 }
 
 pub(crate) fn run(flags: ActorsFlags) -> anyhow::Result<ExitCode> {
+    if let Some(ActorsCommand::State(flags)) = flags.command {
+        return actor_state::run(*flags);
+    }
     let client = flags.cluster.client()?;
     let endpoint = if flags.metrics { METRICS } else { ACTIVITY };
     let (http, address, path) = match flags.node.as_deref() {
@@ -134,7 +147,7 @@ fn find_node(
     }
     match agents.as_slice() {
         [] => Err(CommandError::NotFound(format!(
-            "no agent or placed actor matches `{node}`; see `mesos agents` and `mesos tasks`"
+            "no agent or placed actor matches `{node}`; see `mesos agents` and `mesos tasks`. For a deployed actor, use `mesos show`"
         ))
         .into()),
         [agent] => {

@@ -77,7 +77,7 @@ enum ContextsCommand {
 }
 
 pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
-    let _lock = flags.command.is_some().then(Config::lock).transpose()?;
+    let _lock = flags.command.is_some().then(crate::contexts::lock).transpose()?;
     let mut config = Config::read()?;
     match flags.command {
         None => {}
@@ -126,18 +126,18 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
             }
             config.contexts.insert(name.clone(), cluster);
             config.context.get_or_insert(name);
-            config.write()?;
+            crate::contexts::write(&config)?;
         }
         Some(ContextsCommand::Use { name }) => {
-            config.find(&name)?;
+            crate::contexts::find(&config, &name)?;
             config.context = Some(name);
-            config.write()?;
+            crate::contexts::write(&config)?;
         }
         Some(ContextsCommand::Remove { name }) => {
-            config.find(&name)?;
+            crate::contexts::find(&config, &name)?;
             config.contexts.remove(&name);
             config.context.take_if(|chosen| *chosen == name);
-            config.write()?;
+            crate::contexts::write(&config)?;
             super::login::delete_token(&name)?;
         }
     }

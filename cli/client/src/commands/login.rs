@@ -183,7 +183,7 @@ fn store(
 ) -> anyhow::Result<(String, String)> {
     let account = AccountToken::parse(token).context("the master sent a malformed token")?.account.to_owned();
     let ca = fingerprint(ca_pem)?;
-    let _lock = Config::lock()?;
+    let _lock = contexts::lock()?;
     let mut config = Config::read()?;
     let is_same = |name: &&String| {
         let cluster = config.contexts.get(*name).filter(|it| it.principal.as_ref() == Some(&account));
@@ -213,7 +213,7 @@ fn store(
     };
     config.contexts.insert(name.clone(), cluster);
     config.context = Some(name.clone());
-    config.write()?;
+    contexts::write(&config)?;
     Ok((name, account))
 }
 
@@ -247,12 +247,12 @@ pub fn admin_token(http: &HttpClient, masters: &Masters) -> anyhow::Result<Strin
 }
 
 pub(crate) fn logout(flags: LogoutFlags) -> anyhow::Result<ExitCode> {
-    let _lock = Config::lock()?;
+    let _lock = contexts::lock()?;
     let mut config = Config::read()?;
     let not_signed_in =
         || CommandError::NotFound("you are not signed in; see `mesos contexts` and `mesos login`".to_owned());
     let name = flags.context.or(config.context.clone()).ok_or_else(not_signed_in)?;
-    let mut cluster = config.find(&name)?.clone();
+    let mut cluster = contexts::find(&config, &name)?.clone();
     let text = prompt::secret_file(&cluster.token_file.take().ok_or_else(not_signed_in)?)?;
     let token = AccountToken::parse(text.trim()).ok_or_else(not_signed_in)?;
     let masters = contexts::masters(Some(&name))?;
@@ -264,7 +264,7 @@ pub(crate) fn logout(flags: LogoutFlags) -> anyhow::Result<ExitCode> {
         Err(error) => return Err(classify(error).context("you are still signed in")),
     }
     config.contexts.insert(name.clone(), cluster);
-    config.write()?;
+    contexts::write(&config)?;
     delete_token(&name)?;
     outln!("signed {} out; the token {} is revoked", token.account, token.id);
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,7 @@
 //! One module for each command, or for a group of verbs.
 
 pub(crate) mod accounts;
+mod actor_state;
 pub(crate) mod actors;
 pub(crate) mod admin;
 pub(crate) mod agents;

@@ -288,7 +288,8 @@ pub enum NodeError {
     UnknownToken,
 }
 
-pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+/// Returns the SHA-256 digest in lowercase hexadecimal.
+pub fn sha256_hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

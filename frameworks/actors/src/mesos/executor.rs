@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::{Ending, Exit, Host};
 use crate::key::SharedKey;
-use crate::types::ActorTypes;
+use crate::types::{ActorTypes, symptom};
 
 /// The argument that makes a program an executor. Child processes would inherit an environment variable.
 pub(super) const ARGUMENT: &str = "--mesos-actor-executor";
 /// How long a killed actor has to finish its messages and their work.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 const LAST_UPDATE_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Serialize, Deserialize)]
@@ -76,6 +77,9 @@ struct Instance {
     task_id: TaskId,
     node: Node,
     host: Pid<Host>,
+    actor_name: String,
+    /// What was last reported about a stuck actor.
+    symptom: Option<String>,
 }
 
 type Calls<'a> = ExecutorCalls<'a, ActorExecutor>;
@@ -88,6 +92,7 @@ impl Executor for ActorExecutor {
             Ok((instance, exited)) => {
                 self.report(task.task_id, TaskState::TaskRunning, None, encode(instance.host.upid()), calls);
                 self.instance = Some(instance);
+                calls.after(HEALTH_INTERVAL, Self::check_health);
                 calls.then(exited, Self::host_exited);
             }
             Err(error) => {
@@ -125,7 +130,34 @@ impl ActorExecutor {
         let agent = ExecutorEnvironment::from_env()?.agent;
         let node = bind_node_with(&agent.into(), key.node().runtime(runtime))?;
         let (host, exited) = Host::spawn(node.reference(), task.task_id.as_str(), self.types.clone(), proxy)?;
-        Ok((Instance { task_id: task.task_id.clone(), node, host }, exited))
+        Ok((
+            Instance {
+                task_id: task.task_id.clone(),
+                node,
+                host,
+                actor_name: task.name.clone(),
+                symptom: None,
+            },
+            exited,
+        ))
+    }
+
+    /// Reports the task as unhealthy while its actor is stuck, which `mesos status` shows.
+    fn check_health(&mut self, calls: &mut Calls) {
+        let Some(instance) = &mut self.instance else { return };
+        let current = instance.node.find(&instance.actor_name).as_ref().and_then(symptom);
+        if current != instance.symptom && !self.has_reported {
+            instance.symptom.clone_from(&current);
+            // Only TASK_STAGING is refused.
+            _ = calls.send_status_update(TaskStatus {
+                task_id: instance.task_id.clone(),
+                state: TaskState::TaskRunning.into(),
+                healthy: Some(current.is_none()),
+                message: current,
+                ..Default::default()
+            });
+        }
+        calls.after(HEALTH_INTERVAL, Self::check_health);
     }
 
     fn kill(&mut self, calls: &mut Calls) {

@@ -3,7 +3,7 @@
 //! The program and each executor have two nodes. The driver's node talks to Mesos, with the cluster's TLS settings. The actors'
 //! node talks only to the other processes of this run of the program, with the key in [`key`](crate::key).
 
-mod claim;
+pub(crate) mod claim;
 mod executor;
 mod scheduler;
 mod store;
@@ -11,7 +11,7 @@ mod store;
 use std::sync::Arc;
 use std::time::Duration;
 
-use claim::Claim;
+use claim::{Claim, Owner};
 use libprocess::{Future, Node, Promise, Tls};
 use mesos_api::v1::framework_info::{Capability, capability};
 use mesos_api::v1::{FrameworkInfo, Labels};
@@ -24,6 +24,7 @@ use store::InMasters;
 use crate::error::ConnectError;
 use crate::key::SharedKey;
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher};
+use crate::types::ActorTypes;
 
 /// How to [connect](crate::Cluster::connect) to a cluster.
 #[derive(Clone, Debug)]
@@ -31,7 +32,8 @@ use crate::launcher::{InstanceEvent, LaunchRequest, Launcher};
 pub struct ConnectOptions {
     /// Where to find the leading master.
     pub masters: Masters,
-    /// The framework's name. The default is the name of the executable. The actors' saved state belongs to this name and the account.
+    /// The framework's name. The default is the name of the executable. The actors' saved state belongs to this name and
+    /// the account. In a service, it belongs to the team, and its default name is the service's.
     pub name: String,
     /// The role whose resources the actors use. The default is `MESOS_ROLE`, or else `*`.
     pub role: String,
@@ -45,8 +47,8 @@ pub struct ConnectOptions {
     pub tls: Option<Tls>,
     /// How long to wait for the first registration. The default is 15 s.
     pub timeout: Duration,
-    /// How long actors keep running after the master has lost its connection to the program. The default is 2 minutes. If the program
-    /// has exited and its machine is up, the actors notice that themselves.
+    /// How long actors keep running after the master has lost its connection to the program. The default is 2 minutes. They
+    /// end earlier if they cannot reach the program themselves: at once if it has exited, and otherwise after a minute.
     pub failover_timeout: Duration,
 }
 
@@ -88,12 +90,16 @@ pub(crate) struct MesosLauncher {
 
 /// Registers the framework. Returns the node for actors, the launcher, and a future that resolves when another copy of the
 /// program has claimed the saved state.
-pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher, Future<()>), ConnectError> {
+pub(crate) fn connect(
+    options: ConnectOptions,
+    types: &ActorTypes,
+) -> Result<(Node, MesosLauncher, Future<()>), ConnectError> {
+    let owner = Owner::of(&options);
     let ConnectOptions { masters, name, role, user, account, tls, timeout, failover_timeout } = options;
     let capabilities =
         [capability::Type::MultiRole, capability::Type::GpuResources, capability::Type::PartitionAware];
     let framework = FrameworkInfo {
-        name: name.clone(),
+        name,
         labels: Some(Labels { labels: vec![mesos_api::inspection::label()] }),
         user,
         roles: vec![role],
@@ -109,9 +115,11 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher, F
     let driver_node = bind_node_with(&masters, Node::builder().tls(tls))?;
     let actors_node = bind_node_with(&masters, key.node())?;
     let store = MastersStore::connect(&driver_node, masters.clone(), account.clone())?;
+    let store = owner.team.as_ref().map_or_else(|| store.clone(), |team| store.of_team(team, None));
+    let program = owner.name.clone();
     let (on_lost, replaced) = Promise::new();
-    let claim = driver_node.spawn("claim", Claim::new(store.clone(), &name, on_lost))?;
-    actors_node.reference().set_state_store(Arc::new(InMasters { claim, store, program: name }));
+    let claim = driver_node.spawn("claim", Claim::new(store.clone(), owner, types.names(), on_lost))?;
+    actors_node.reference().set_state_store(Arc::new(InMasters { claim, store, program }));
     let no_answer = format!("no answer from {masters} within {timeout:?}");
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(&driver_node, scheduler, framework, masters, options)?;

@@ -129,8 +129,7 @@ impl Hosted for JobScheduler {
     }
 
     fn set_masters(&mut self, own: SocketAddr, masters: &[String]) {
-        let own = own.to_string();
-        self.masters = masters.iter().filter(|it| **it != own).fold(own.clone(), |list, it| list + "," + it);
+        self.masters = mesos_host::master_list(own, masters);
         self.masters_share_machine = http::share_machine(masters);
     }
 

@@ -85,8 +85,11 @@ impl Executor for Worker {
             // The queue kills this worker at its next report.
             Err(error) => return try_eprintln!("ignoring a message: {error}"),
         };
-        let one_reply = || Frame::decode(data).map(|Frame { number, body }| Batch { number, items: vec![body] });
-        if let (Some(Batch { number, items }), Some(task)) = (Batch::decode(data).or_else(one_reply), &mut self.task) {
+        let one_reply =
+            || Frame::decode(data).map(|Frame { number, body }| Batch { number, items: vec![body] });
+        if let (Some(Batch { number, items }), Some(task)) =
+            (Batch::decode(data).or_else(one_reply), &mut self.task)
+        {
             if let Some((_, runner)) = task.transfer.take_if(|(expected, _)| *expected == number) {
                 // If the runner has just timed out, it repeats the request.
                 let _ = runner.try_send(items);

@@ -3,6 +3,7 @@
 //! Every change is persisted before its side effects: a task is launched only after its instance is stored,
 //! and a client gets a response only after its change is stored.
 
+mod actors;
 pub(crate) mod api;
 mod archives;
 mod check_queue;
@@ -23,6 +24,7 @@ use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
 };
+use mesos_auth::keyring::Keyring;
 use mesos_auth::{Action, Permissions};
 use mesos_batch_shipping::store::ShipmentStore;
 use mesos_discovery::Subnet;
@@ -80,6 +82,7 @@ pub struct ServiceScheduler {
     checks: health::Checks,
     gauges: GaugeSet,
     shipments: Option<Pid<ShipmentStore>>,
+    actor_access: actors::Settings,
 }
 
 /// The other parts of a master that the scheduler works with.
@@ -89,6 +92,8 @@ pub struct Companions {
     pub names: Option<NameServer>,
     /// Has the files of large mounts.
     pub shipments: Option<Pid<ShipmentStore>>,
+    /// Has the CA, in a cluster from `mesos init`.
+    pub keyring: Option<Keyring>,
 }
 
 /// What the scheduler does once its changes are stored.
@@ -148,6 +153,7 @@ impl Hosted for ServiceScheduler {
             checks: health::Checks::default(),
             gauges: GaugeSet::default(),
             shipments: None,
+            actor_access: actors::Settings::default(),
         })
     }
 
@@ -184,11 +190,16 @@ impl Hosted for ServiceScheduler {
         self.default_user = Some(user.to_owned());
     }
 
+    fn set_masters(&mut self, own: std::net::SocketAddr, masters: &[String]) {
+        self.actor_access.masters = mesos_host::master_list(own, masters);
+    }
+
     fn roles(&self) -> Vec<String> {
         self.services.roles().into_iter().map(str::to_owned).collect()
     }
 
-    fn begin(&mut self, framework: &FrameworkInfo, Companions { names, shipments }: &Companions) {
+    fn begin(&mut self, framework: &FrameworkInfo, Companions { names, shipments, keyring }: &Companions) {
+        self.actor_access.keyring.clone_from(keyring);
         self.framework = framework.clone();
         self.shipments.clone_from(shipments);
         self.services.settings.principal.clone_from(&framework.principal);
@@ -322,7 +333,8 @@ impl Scheduler for ServiceScheduler {
         };
         self.pending_writes.add(self.services.take_dirty());
         let mut unused = Vec::new();
-        for (offer, operations) in offers.into_iter().zip(responses) {
+        for (offer, mut operations) in offers.into_iter().zip(responses) {
+            self.actor_access.add_to(&mut operations, &offer);
             if operations.is_empty() {
                 unused.push(offer.id);
             } else {

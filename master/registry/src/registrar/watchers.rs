@@ -31,6 +31,13 @@ impl Registrar {
         Some(self.member()?.registry().entries_of(owner))
     }
 
+    /// The principals that have an entry with this name, each with all its entries. `None` unless the registry is open.
+    pub fn stores_with(&self, name: &str) -> Option<Vec<(String, Entries)>> {
+        let stores =
+            self.member()?.registry().stores().filter(|(_, entries)| entries.below(name).next().is_some());
+        Some(stores.map(|(owner, entries)| (owner.clone(), entries.clone())).collect())
+    }
+
     /// Resolves when the version of the principal's entries differs from `seen`, or after `at_most`.
     pub fn watch_entries(
         &mut self,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future, Time, quoted};
+use mesos_api::actors::KEY_HEADER;
 use mesos_api::store::{
     CHANGE_MAX, List, NAME_MAX, OTHER_NAMES_MAX, Query, SET_MAX, Size, StoreError, Transaction,
     TransactionResponse, Version, WAIT_MAX,
@@ -11,10 +12,10 @@ use mesos_api::store::{
 use mesos_auth::Action;
 use mesos_auth::directory::teams::Level;
 use mesos_registry::{Refused, RegistrarError, RegistryOperation, StoreChange};
-use serde::Serialize;
 
 use crate::actor::Master;
 use crate::endpoints::require_json;
+use crate::team_store::{self, answer};
 
 /// Why the query string of `GET /store` is malformed.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +35,7 @@ fn unavailable<T>(why: &str) -> Result<T, StoreError> {
 const NOT_LEADING: &str = "this master is not the leader, or has not recovered the registry yet";
 
 impl Master {
-    /// `GET /store?prefix=…` lists the principal's entries, and `POST /store` modifies them.
+    /// `GET /store?prefix=…` lists the principal's entries, and `POST /store` modifies them. With `team=TEAM`, they are that team's.
     pub(crate) fn store(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
@@ -43,15 +44,39 @@ impl Master {
         if !permissions.allow_some(Action::RegisterFramework) {
             return permissions.only_team(Level::Member).into();
         }
-        // Without authentication, all frameworks share one namespace.
-        let owner = request.principal.as_ref().and_then(|client| client.name.clone()).unwrap_or_default();
+        let owner = match request.query.get("team") {
+            Some(team) if permissions.has_level(team, Level::Member) => team_store::owner(team),
+            Some(team) => return team_store::members_only(team).into(),
+            // Without authentication, all frameworks share one namespace.
+            None => permissions.name().unwrap_or_default().to_owned(),
+        };
+        self.serve_entries(owner, &request, ctx)
+    }
+
+    /// `/actors/store?team=TEAM` is `/store` for a deployed actor, which has its team's key and no account.
+    pub(crate) fn actors_store(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
+            return elsewhere.into();
+        }
+        let team = request.query.get("team").map_or("", String::as_str);
+        let presented = request.header(KEY_HEADER).unwrap_or_default();
+        let now = ctx.wall_time().as_secs_f64() as u64;
+        if !self.actor_keys.accepts(&self.setup.security, team, presented, now) {
+            let why =
+                "this is not the current key of the team's actors; restart the service, so that it gets that";
+            return Response::text(StatusCode::FORBIDDEN, why).into();
+        }
+        self.serve_entries(team_store::owner(team), &request, ctx)
+    }
+
+    fn serve_entries(&mut self, owner: String, request: &Request, ctx: &mut Context<Self>) -> Answer {
         if request.method == Method::GET {
-            return match query(&request) {
+            return match query(request) {
                 Ok(query) => self.list_entries(owner, query, ctx).map(answer).into(),
                 Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
             };
         }
-        match (change(&request), self.no_space()) {
+        match (change(request), self.no_space()) {
             // A framework retries this error, and does not abort.
             (Ok(change), Some(why)) if !change.set.is_empty() => answer(unavailable::<()>(&why)).into(),
             (Ok(change), _) => {
@@ -97,7 +122,7 @@ impl Master {
                     entries.room(Size { entries: limits.max_store_entries, bytes: *limits.max_store_size }),
                 );
                 return ctx
-                    .blocking(move || Ok(List { room, restore_pending, ..entries.list(&query.prefix) }));
+                    .try_blocking(move || Ok(List { room, restore_pending, ..entries.list(&query.prefix) }));
             }
             let (of, at_most) = (owner.clone(), until - ctx.now());
             let changed = ctx.dispatch(&master.registrar, move |registrar, ctx| {
@@ -183,15 +208,4 @@ fn change(request: &Request) -> Result<Transaction, Response> {
     let expected = r#"expected {"if": {NAME: VERSION}, "set": {NAME: TEXT}, "delete": [NAME]}"#;
     serde_json::from_slice(&request.body)
         .map_err(|error| Response::text(StatusCode::BAD_REQUEST, format!("{error}; {expected}")))
-}
-
-fn answer(outcome: Result<impl Serialize, StoreError>) -> Response {
-    let (status, why) = match outcome {
-        // Serializing strings and numbers cannot fail.
-        Ok(answer) => return Response::json(serde_json::to_vec(&answer).unwrap_or_default()),
-        Err(StoreError::Conflict(why)) => (StatusCode::CONFLICT, why),
-        Err(StoreError::Refused(why)) => (StatusCode::BAD_REQUEST, why),
-        Err(StoreError::Unavailable(why)) => (StatusCode::SERVICE_UNAVAILABLE, why),
-    };
-    Response::text(status, why)
 }

@@ -64,6 +64,7 @@ kinds! {
         OldLineage: "old_lineage", "a-master-has-an-older-lineage";
         LineageRefused: "lineage_refused", "agents-refuse-these-masters";
         TasksFailed: "tasks_failed", "tasks-of-a-framework-failed";
+        ActorStuck: "actor_stuck", "an-actor-is-stuck";
         FrameworkDisconnected: "framework_disconnected", "a-framework-is-disconnected";
         NoOffers: "no_offers", "a-framework-gets-no-offers";
         OffersHeld: "offers_held", "a-framework-does-not-answer-its-offers";

@@ -29,10 +29,17 @@ impl Archives {
                 Some(packed) => Packed::clone(packed),
                 None => files.pack()?,
             };
-            *archive = MountArchive { index: hex(&packed.index()), sha256: hex(&packed.sha256()) };
+            *archive = digests(&packed);
             all.insert(files, packed);
         }
         Ok(Archives(all))
+    }
+
+    /// Reads the files of one mount.
+    pub(super) fn of(files: MountFiles) -> anyhow::Result<(Archives, MountArchive)> {
+        let packed = files.pack()?;
+        let archive = digests(&packed);
+        Ok((Archives([(files, packed)].into()), archive))
     }
 
     /// Also uploads the archives of unchanged services, which repairs a cluster that was restored without them.
@@ -46,6 +53,10 @@ impl Archives {
         }
         Ok(())
     }
+}
+
+fn digests(packed: &Packed) -> MountArchive {
+    MountArchive { index: hex(&packed.index()), sha256: hex(&packed.sha256()) }
 }
 
 struct MountRoute(QueueSession);

@@ -17,7 +17,7 @@ use crate::tenancy;
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct ComposeFlags {
-    /// Name of the Compose stack. Defaults to `name` in the file, or the file's directory. A name without a slash
+    /// Name of the stack. Defaults to `name` in the file, the file's directory, or the name in a program. A name without a slash
     /// places the stack in your default team (`mesos admin teams use`).
     #[arg(long = "stack", value_name = "[TEAM/]NAME")]
     stack: Option<String>,
@@ -81,6 +81,28 @@ impl ComposeFlags {
         }
     }
 
+    pub(super) fn has_only_stack(&self) -> bool {
+        *self == ComposeFlags { stack: self.stack.clone(), ..ComposeFlags::default() }
+    }
+
+    /// Returns the ID of the stack whose own name is `name`, unless `--stack` has another.
+    pub(super) fn stack_id(&self, client: &Client, name: &str) -> anyhow::Result<String> {
+        let name = self.group_and_name().1.unwrap_or(name);
+        Ok(format!("/{}", format!("{}/{name}", self.parent(client, name)?).trim_start_matches('/')))
+    }
+
+    /// Returns the group of the stack `name`.
+    fn parent(&self, client: &Client, name: &str) -> anyhow::Result<String> {
+        if let Some(parent) = self.group_and_name().0 {
+            return Ok(parent.to_owned());
+        }
+        let team = tenancy::default_team(client)?;
+        if team.is_none() && self.stack.is_none() {
+            check_outside_teams(client, name)?;
+        }
+        Ok(team.unwrap_or_default())
+    }
+
     /// With `--strict`, refuses a plan that puts data at risk. Its other warnings are advice, which a correct file can get too.
     pub(super) fn check_plan(&self, plan: &Plan) -> anyhow::Result<()> {
         if self.strict && !plan.risks.is_empty() {
@@ -110,16 +132,7 @@ pub(super) fn translate(
 ) -> anyhow::Result<Translated> {
     let project = Project::load(files, options).map_err(invalid)?;
     let client = go.change.client()?;
-    let parent = match flags.group_and_name().0 {
-        Some(parent) => parent.to_owned(),
-        None => match tenancy::default_team(&client)? {
-            Some(team) => team,
-            None if flags.stack.is_none() => {
-                check_outside_teams(&client, project.name()).map(|()| String::new())?
-            }
-            None => String::new(),
-        },
-    };
+    let parent = flags.parent(&client, project.name())?;
     let path = format!("{parent}/{}", project.name());
     let path = path.trim_start_matches('/');
     let secret_store = if project.has_secrets() { secret_store(&client, path)? } else { None };

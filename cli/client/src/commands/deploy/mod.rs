@@ -1,5 +1,6 @@
-//! `mesos deploy`: creates or updates services from Compose files or Marathon's JSON.
+//! `mesos deploy`: creates or updates services from Compose files, Marathon's JSON, or a program with actors.
 
+mod actors;
 mod archives;
 mod build;
 mod compose;
@@ -33,13 +34,14 @@ use crate::output::counted;
   mesos deploy --dry-run                     print the plan without applying it
   mesos deploy --prune                       also remove the stack's services that are not in the file
   mesos deploy web.json                      services in JSON, such as an export of another scheduler (docs/migration.md)
+  mesos deploy target/release/counter        the actors that a program declares (docs/deployed-actors.md)
   mesos deploy shop/                         a directory's Compose file, or else all of its JSON files
 
 Applies the files as the next revision of their stack (docs/rollbacks.md), and waits until that has ended. Exits with 0 if it is good
 or its canaries await promotion, 1 if it has failed or a service is down, 2 if a spec is invalid, 6 if another revision takes its place, 7 if it takes longer than --timeout, and 8 if
 --dry-run would change something. The scheduler continues after a timeout.")]
 pub(crate) struct DeployFlags {
-    /// Compose or JSON files, or directories of them. Use `-` for stdin. Defaults to the files in COMPOSE_FILE, or the Compose file of the current
+    /// Compose or JSON files, directories of them, or one program. Use `-` for stdin. Defaults to the files in COMPOSE_FILE, or the Compose file of the current
     /// directory.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -72,6 +74,12 @@ struct Definitions {
 
 pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     let usage = |why: String| Err(CommandError::Usage(why).into());
+    if let Some(program) = flags.files.iter().find(|file| actors::is_program(file)) {
+        if flags.files.len() > 1 {
+            return usage(format!("`{}` is a program; deploy it separately", program.display()));
+        }
+        return actors::deploy(program, &flags);
+    }
     let mut options = flags.compose.options();
     if !flags.files.is_empty() {
         // Files on the command line take precedence, as under Compose. A directory's `.env` can still set the variable.
@@ -108,6 +116,15 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     }
 }
 
+fn check_pruned_group(flags: &DeployFlags, stack: &str) -> anyhow::Result<()> {
+    if flags.prune.iter().flatten().any(|group| group.trim_matches('/') != stack.trim_matches('/')) {
+        bail!(CommandError::Usage(format!(
+            "these files are the stack {stack}; pass --prune without a group"
+        )));
+    }
+    Ok(())
+}
+
 fn deploy_project(
     files: &[mesos_compose::File],
     options: &mesos_compose::Options,
@@ -115,9 +132,7 @@ fn deploy_project(
 ) -> anyhow::Result<ExitCode> {
     let Translated { id, project, mut stack } =
         compose::translate(files, options, &flags.compose, &flags.go)?;
-    if flags.prune.iter().flatten().any(|group| group.trim_matches('/') != id.trim_matches('/')) {
-        bail!(CommandError::Usage(format!("these files are the stack {id}; pass --prune without a group")));
-    }
+    check_pruned_group(flags, &id)?;
     if flags.go.change.dry_run {
         stack
             .builds

@@ -20,6 +20,8 @@ pub struct TaskSummary {
     pub reason: Box<str>,
     /// The result of its last health check, if any.
     pub healthy: Option<bool>,
+    /// The message of its last status, if that says that it is unhealthy.
+    pub symptom: Option<Box<str>>,
     /// The task's own user. `None` means that it runs as the framework's user.
     pub user: Option<Box<str>>,
 }
@@ -64,6 +66,9 @@ impl TaskSummary {
             started: running.map(|status| status.timestamp),
             reason: ended.map(describe_termination).unwrap_or_default().into(),
             healthy: last.and_then(|status| status.healthy),
+            symptom: last
+                .filter(|status| status.healthy == Some(false))
+                .map(|status| status.message.chars().take(MESSAGE_MAX).collect()),
             user: task.user.map(Into::into),
         }
     }
@@ -118,6 +123,7 @@ mod tests {
                 started: Some(10.0),
                 reason: "exited with status 1".into(),
                 healthy: None,
+                symptom: None,
                 user: None,
             }
         );
