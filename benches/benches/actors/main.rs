@@ -6,6 +6,9 @@
 //!   throughput.
 //! - Lifecycle: a thread outside the library spawns a player and sends it a ball, and the player terminates.
 //!
+//! Each is measured with a synchronous and with an async handler. In actix, the async one is an `AtomicResponse`, which has the actor
+//! to itself as well. ractor and kameo have only async handlers.
+//!
 //! With two threads, actix pins one player to each, and so does the default placement of libprocess. ractor and kameo leave
 //! placement to tokio, which may run both on one thread.
 //!
@@ -28,12 +31,19 @@ const N_RUNS: usize = 2;
 /// Notified by a player for each ball that has no hits left.
 type Done = mpsc::Sender<()>;
 
+/// The kind of handler that gets the balls.
+#[derive(Clone, Copy)]
+enum Handlers {
+    Synchronous,
+    Async,
+}
+
 /// An actor library and its threads. A player returns a ball that has hits left; a player without a partner
 /// terminates instead.
 trait Library {
     type Player: Clone;
 
-    fn with_threads(n_threads: usize) -> Self;
+    fn new(n_threads: usize, handlers: Handlers) -> Self;
 
     /// Spawns a player, on `thread` if the library supports pinning.
     fn start(&self, thread: usize, done: Done) -> Self::Player;
@@ -45,8 +55,8 @@ trait Library {
 
 /// Returns the time per message with one ball, the time per message with 1,000 balls, and the time per actor
 /// lifecycle.
-fn measure<L: Library>(n_threads: usize) -> [Duration; 3] {
-    let library = L::with_threads(n_threads);
+fn measure<L: Library>(n_threads: usize, handlers: Handlers) -> [Duration; 3] {
+    let library = L::new(n_threads, handlers);
     let (done, finished) = mpsc::channel();
     let wait_for = |n: u64| (0..n).for_each(|_| finished.recv_timeout(TIMEOUT).expect("all balls arrive"));
     let [one, other] = [0, n_threads - 1].map(|thread| library.start(thread, done.clone()));
@@ -96,7 +106,13 @@ fn main() {
 
 fn compare_local() {
     println!("{:<32} {:>10} {:>18} {:>18} {:>18}", "nanoseconds", "libprocess", "actix", "ractor", "kameo");
-    for (n_threads, threads) in [(1, "one thread"), (2, "two threads")] {
+    let settings = [
+        (1, Handlers::Synchronous, "one thread"),
+        (2, Handlers::Synchronous, "two threads"),
+        (1, Handlers::Async, "one thread, async"),
+        (2, Handlers::Async, "two threads, async"),
+    ];
+    for (n_threads, handlers, setting) in settings {
         let libraries = [
             measure::<with_libprocess::Libprocess>,
             measure::<with_actix::Actix>,
@@ -104,10 +120,12 @@ fn compare_local() {
             measure::<with_kameo::Kameo>,
         ];
         // The libraries take turns, because the speed of a virtual machine changes within seconds.
-        let mut best = libraries.map(|measure| measure(n_threads));
+        let mut best = libraries.map(|measure| measure(n_threads, handlers));
         for _ in (1..N_ROUNDS).filter(|_| is_full()) {
             for (best, measure) in best.iter_mut().zip(libraries) {
-                best.iter_mut().zip(measure(n_threads)).for_each(|(best, time)| *best = time.min(*best));
+                best.iter_mut()
+                    .zip(measure(n_threads, handlers))
+                    .for_each(|(best, time)| *best = time.min(*best));
             }
         }
         let [ours, peers @ ..] = best;
@@ -116,7 +134,7 @@ fn compare_local() {
                 format!(" {:>10} ({:>4.1}x)", peer[n].as_nanos(), peer[n].div_duration_f64(ours[n]))
             };
             let peers: String = peers.iter().map(beside).collect();
-            println!("{:<32} {:>10}{peers}", format!("{what}, {threads}"), ours[n].as_nanos());
+            println!("{:<32} {:>10}{peers}", format!("{what}, {setting}"), ours[n].as_nanos());
         }
     }
 }

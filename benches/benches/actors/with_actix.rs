@@ -1,12 +1,21 @@
 use std::sync::mpsc;
 
-use actix::{Actor, ActorContext, Addr, Arbiter, ArbiterHandle, Context, Handler, Message, System};
+use actix::{
+    Actor, ActorContext, ActorFutureExt, Addr, Arbiter, ArbiterHandle, AtomicResponse, Context, Handler,
+    Message, System, fut,
+};
 
-use crate::{Done, Library};
+use crate::{Done, Handlers, Library};
 
 struct Ball(u64);
 
 impl Message for Ball {
+    type Result = ();
+}
+
+struct AsyncBall(u64);
+
+impl Message for AsyncBall {
     type Result = ();
 }
 
@@ -37,8 +46,31 @@ impl Handler<Ball> for Player {
     type Result = ();
 
     fn handle(&mut self, Ball(left): Ball, ctx: &mut Context<Self>) {
+        self.hit(left, Handlers::Synchronous, ctx);
+    }
+}
+
+impl Handler<AsyncBall> for Player {
+    type Result = AtomicResponse<Self, ()>;
+
+    fn handle(&mut self, AsyncBall(left): AsyncBall, _: &mut Context<Self>) -> Self::Result {
+        let hit =
+            fut::ready(()).map(move |(), player: &mut Player, ctx| player.hit(left, Handlers::Async, ctx));
+        AtomicResponse::new(Box::pin(hit))
+    }
+}
+
+fn send_ball(to: &Addr<Player>, n_hits: u64, handlers: Handlers) {
+    match handlers {
+        Handlers::Synchronous => to.do_send(Ball(n_hits)),
+        Handlers::Async => to.do_send(AsyncBall(n_hits)),
+    }
+}
+
+impl Player {
+    fn hit(&mut self, left: u64, handlers: Handlers, ctx: &mut Context<Self>) {
         match &self.partner {
-            Some(partner) if left > 0 => return partner.do_send(Ball(left - 1)),
+            Some(partner) if left > 0 => return send_ball(partner, left - 1, handlers),
             Some(_) => {}
             None => ctx.stop(),
         }
@@ -46,23 +78,26 @@ impl Handler<Ball> for Player {
     }
 }
 
-pub(crate) struct Actix(Vec<ArbiterHandle>);
+pub(crate) struct Actix {
+    arbiters: Vec<ArbiterHandle>,
+    handlers: Handlers,
+}
 
 impl Library for Actix {
     type Player = Addr<Player>;
 
-    fn with_threads(n_threads: usize) -> Self {
+    fn new(n_threads: usize, handlers: Handlers) -> Self {
         let (started, arbiters) = mpsc::channel();
         std::thread::spawn(move || {
             let system = System::new();
             let _ = started.send((0..n_threads).map(|_| Arbiter::new().handle()).collect());
             system.run()
         });
-        Actix(arbiters.recv().expect("threads"))
+        Actix { arbiters: arbiters.recv().expect("threads"), handlers }
     }
 
     fn start(&self, thread: usize, done: Done) -> Addr<Player> {
-        Player::start_in_arbiter(&self.0[thread], |_| Player { partner: None, done })
+        Player::start_in_arbiter(&self.arbiters[thread], |_| Player { partner: None, done })
     }
 
     fn introduce(&self, player: &Addr<Player>, partner: Addr<Player>) {
@@ -70,6 +105,6 @@ impl Library for Actix {
     }
 
     fn serve(&self, player: &Addr<Player>, n_hits: u64) {
-        player.do_send(Ball(n_hits));
+        send_ball(player, n_hits, self.handlers);
     }
 }

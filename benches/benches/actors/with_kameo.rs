@@ -4,7 +4,7 @@ use kameo::mailbox;
 use kameo::message::{Context, Message};
 use tokio::runtime::Runtime;
 
-use crate::{Done, Library, tokio_with};
+use crate::{Done, Handlers, Library, tokio_with};
 
 struct Ball(u64);
 
@@ -50,7 +50,7 @@ pub(crate) struct Kameo(Runtime);
 impl Library for Kameo {
     type Player = ActorRef<Player>;
 
-    fn with_threads(n_threads: usize) -> Self {
+    fn new(n_threads: usize, _: Handlers) -> Self {
         Kameo(tokio_with(n_threads))
     }
 

@@ -1,7 +1,7 @@
 use libprocess::{Context, Id, Message, Node, Pid, Process, Runtime};
 use serde::{Deserialize, Serialize};
 
-use crate::{Done, Library};
+use crate::{Done, Handlers, Library};
 
 #[derive(Serialize, Deserialize, Message)]
 struct Ball(u64);
@@ -9,6 +9,7 @@ struct Ball(u64);
 pub(crate) struct Player {
     partner: Option<Pid<Player>>,
     done: Done,
+    handlers: Handlers,
 }
 
 impl Player {
@@ -24,23 +25,29 @@ impl Player {
 
 impl Process for Player {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::hit);
+        match self.handlers {
+            Handlers::Synchronous => ctx.install(Self::hit),
+            Handlers::Async => ctx.install_async(async |player, ball: Ball, ctx| player.hit(ball, ctx)),
+        }
     }
 }
 
-pub(crate) struct Libprocess(Node);
+pub(crate) struct Libprocess {
+    node: Node,
+    handlers: Handlers,
+}
 
 impl Library for Libprocess {
     type Player = Pid<Player>;
 
-    fn with_threads(n_threads: usize) -> Self {
-        Libprocess(
-            Node::builder().runtime(Runtime::new(n_threads).expect("threads")).start().expect("a node"),
-        )
+    fn new(n_threads: usize, handlers: Handlers) -> Self {
+        let runtime = Runtime::new(n_threads).expect("threads");
+        Libprocess { node: Node::builder().runtime(runtime).start().expect("a node"), handlers }
     }
 
     fn start(&self, _thread: usize, done: Done) -> Pid<Player> {
-        self.0.spawn(Id::prefix("player"), Player { partner: None, done }).expect("a player")
+        let player = Player { partner: None, done, handlers: self.handlers };
+        self.node.spawn(Id::prefix("player"), player).expect("a player")
     }
 
     fn introduce(&self, player: &Pid<Player>, partner: Pid<Player>) {
@@ -48,6 +55,6 @@ impl Library for Libprocess {
     }
 
     fn serve(&self, player: &Pid<Player>, n_hits: u64) {
-        self.0.send(player, Ball(n_hits));
+        self.node.send(player, Ball(n_hits));
     }
 }

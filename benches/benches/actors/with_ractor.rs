@@ -1,7 +1,7 @@
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime};
 use tokio::runtime::Runtime;
 
-use crate::{Done, Library, tokio_with};
+use crate::{Done, Handlers, Library, tokio_with};
 
 pub(crate) enum Message {
     Ball(u64),
@@ -44,7 +44,7 @@ pub(crate) struct Ractor(Runtime);
 impl Library for Ractor {
     type Player = ActorRef<Message>;
 
-    fn with_threads(n_threads: usize) -> Self {
+    fn new(n_threads: usize, _: Handlers) -> Self {
         Ractor(tokio_with(n_threads))
     }
 
