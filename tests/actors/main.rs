@@ -7,6 +7,7 @@ mod guarantees;
 mod program;
 mod real;
 mod simulated;
+mod team;
 
 use libtest_mimic::{Arguments, Completion, Trial};
 
@@ -47,6 +48,7 @@ fn main() {
     if std::env::var_os(real::BROKEN_AGENT).is_some() {
         std::process::exit(127);
     }
+    team::run_if_deployed_or_client();
     let _ = program::types().run_if_executor();
     let mut trials = trials![
         guarantees::modes::placed_in_a_simulation,
@@ -87,6 +89,8 @@ fn main() {
         counter::on_a_secure_cluster_that_loses_an_agent_and_its_master,
         counter::a_second_copy_on_a_cluster_ends_the_first,
         real::a_task_has_its_options_and_a_busy_actor_is_not_flooded,
+        team::an_actor_and_its_state_belong_to_the_team,
+        team::the_state_of_the_first_release_is_found_or_the_deploy_is_refused,
     ];
     let (arguments, names) = parse_arguments();
     trials.extend(slow.into_iter().map(|trial| ignore_as_slow(trial, &arguments)));

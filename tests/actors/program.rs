@@ -102,7 +102,8 @@ impl Process for Counter {
 }
 
 pub(crate) fn types() -> ActorTypes {
-    crate::counter::example::register(ActorTypes::new().register::<Counter>().register::<Probe>())
+    let types = ActorTypes::new().register::<Counter>().register::<Probe>().register::<crate::team::Tally>();
+    crate::counter::example::register(types)
 }
 
 /// Waits for a future, in real or in virtual time.

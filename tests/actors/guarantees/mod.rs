@@ -1,5 +1,6 @@
 //! The guarantees in libprocess's README. Each is written once, and runs in all [`modes`].
 
+mod awaiting;
 pub(crate) mod modes;
 pub(crate) mod probe;
 
@@ -14,7 +15,7 @@ use probe::{Append, CAPACITY, Echo, Observer, Request, WORK, WhoAsks};
 /// The least time that blocking work takes.
 const BLOCKING: Duration = Duration::from_millis(500);
 
-const ALL: [fn(&mut Mode); 16] = [
+const ALL: [fn(&mut Mode); 23] = [
     messages_arrive_in_order_once_and_unchanged,
     a_handler_sees_who_asks,
     a_reply_can_come_later_and_a_dropped_promise_fails_the_ask,
@@ -31,6 +32,13 @@ const ALL: [fn(&mut Mode); 16] = [
     a_sender_cannot_be_forged,
     silence_is_not_an_exit,
     a_flood_is_refused,
+    awaiting::no_message_or_timer_runs_during_a_handler,
+    awaiting::an_error_fails_only_the_request,
+    awaiting::a_panic_after_an_await_or_in_a_task_restarts_the_actor,
+    awaiting::a_route_can_await,
+    awaiting::a_stop_finishes_the_handler_and_then_the_cleanup,
+    awaiting::a_stop_reports_a_handler_that_it_has_cancelled,
+    awaiting::a_sender_can_wait_for_room,
 ];
 
 impl Mode<'_> {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use libprocess::daemon::DaemonContext;
-use libprocess::http::Response;
-use libprocess::{Context, Future, Mailbox, Message, Process, Promise, Upid};
+use libprocess::http::{Response, RouteOptions};
+use libprocess::{Context, Future, HandlerResult, Mailbox, Message, Pid, Process, Promise, Upid};
 use serde::{Deserialize, Serialize};
 
 pub(super) const CAPACITY: usize = 300;
@@ -51,6 +51,23 @@ pub(super) enum Request {
     Padding(String),
 }
 
+/// Each is handled by an async handler, and answered with the log.
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Vec<u32>)]
+pub(super) enum Awaiting {
+    /// Starts a timer that appends 0, and then appends the number after each of a sleep, a task, blocking work and a save.
+    Append(u32),
+    /// Waits until the observer has answered a [`Gate`].
+    WaitFor(Upid),
+    /// Asks itself.
+    Deadlock,
+    ReturnError,
+    Panic,
+    PanicInTask,
+    /// Makes `on_stop` ask a child for the number, and send that to the observer.
+    ReportOnStop(Upid, u32),
+}
+
 #[derive(Serialize, Deserialize, Message)]
 #[message(reply = ())]
 pub(super) struct Gate;
@@ -60,6 +77,14 @@ pub(crate) struct Probe {
     log: Vec<u32>,
     #[serde(skip)]
     waiting: Vec<Promise<Vec<u32>>>,
+    #[serde(skip)]
+    last_report: Option<LastReport>,
+}
+
+struct LastReport {
+    observer: Upid,
+    child: Pid<Reporter>,
+    n: u32,
 }
 
 struct Reporter;
@@ -73,6 +98,7 @@ impl Process for Probe {
         ctx.load_state(|probe, log, _| probe.log = log.unwrap_or_default());
         ctx.install(|probe, Append(n), _| probe.log.push(n));
         ctx.install_ask(Self::handle);
+        ctx.install_ask_async(Self::handle_async);
         ctx.install_ask(|_, Echo(value), _| value);
         ctx.install_ask(|_, WhoAsks, ctx| ctx.sender());
         ctx.route("/echo", |_, request, _| {
@@ -82,13 +108,69 @@ impl Process for Probe {
             probe.log.push(1);
             ctx.sleep(4 * WORK).map(|()| Response::ok())
         });
+        ctx.route_async(
+            "/async",
+            RouteOptions::default(),
+            async |probe, _, ctx| -> HandlerResult<Response> {
+                ctx.sleep(WORK).await?;
+                probe.log.push(1);
+                Ok(Response::ok())
+            },
+        );
         // A stop must wait for neither of these.
         drop(ctx.spawn_task(std::future::pending::<()>()));
         self.tick(ctx);
     }
+
+    async fn on_stop(&mut self, ctx: &mut Context<Self>) -> HandlerResult {
+        if let Some(LastReport { observer, child, n }) = self.last_report.take() {
+            ctx.sleep(WORK).await?;
+            let n = child.dispatch(move |_, _| n).await?;
+            ctx.send(observer, Append(n));
+        }
+        Ok(())
+    }
+}
+
+/// Unlike `panic!`, this prints nothing.
+fn panic_quietly() {
+    std::panic::resume_unwind(Box::new("as requested"))
 }
 
 impl Probe {
+    async fn handle_async(&mut self, request: Awaiting, ctx: &mut Context<Self>) -> HandlerResult<Vec<u32>> {
+        match request {
+            Awaiting::Append(n) => {
+                ctx.delay(Duration::ZERO, |probe, _| probe.log.push(0));
+                ctx.sleep(WORK).await?;
+                self.log.push(n);
+                self.log.push(ctx.spawn_task(async move { n }).await?);
+                self.log.push(ctx.blocking(move || n).await?);
+                ctx.save_state(&self.log).await?;
+                self.log.push(n);
+            }
+            Awaiting::WaitFor(observer) => ctx.ask(observer, Gate, Duration::MAX).await?,
+            Awaiting::Deadlock => _ = ctx.ask(ctx.pid(), Request::Read, Duration::MAX).await?,
+            Awaiting::ReturnError => return Err("as requested".into()),
+            Awaiting::Panic => {
+                ctx.sleep(WORK).await?;
+                panic_quietly();
+            }
+            Awaiting::PanicInTask => {
+                drop(ctx.spawn_task(async { panic_quietly() }));
+                std::future::pending::<()>().await;
+            }
+            Awaiting::ReportOnStop(observer, n) => {
+                self.last_report = Some(LastReport {
+                    observer,
+                    child: ctx.spawn_child(libprocess::Id::prefix("child"), Reporter)?,
+                    n,
+                });
+            }
+        }
+        Ok(self.log.clone())
+    }
+
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let overlapping = ctx.sleep(8 * WORK);
         ctx.then(overlapping, |_, _, _| {});
@@ -134,8 +216,7 @@ impl Probe {
             Request::Release { .. } => self.waiting.drain(..).for_each(|reply| reply.set(self.log.clone())),
             Request::Join => ctx.join("probes"),
             Request::Publish(n) => self.log.push(ctx.publish("probes", Append(n)) as u32),
-            // Unlike `panic!`, this prints nothing.
-            Request::Panic => std::panic::resume_unwind(Box::new("as requested")),
+            Request::Panic => panic_quietly(),
             Request::FailDuring(duration) => {
                 #[allow(clippy::disallowed_methods, reason = "it stands for a slow disk")]
                 drop(ctx.blocking(move || std::thread::sleep(duration)));

@@ -1,6 +1,7 @@
 //! Clusters on networks of machines: partitions, stalls, NAT, reboots and full disks. `./run` runs them.
 #![allow(clippy::disallowed_methods, reason = "faults take real time")]
 
+mod actors;
 mod addresses;
 mod failover;
 mod ingress;
