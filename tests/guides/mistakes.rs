@@ -14,8 +14,8 @@ struct Ping;
 #[message(reply = u64)]
 struct Total;
 
-// error: #[message(local)]
 #[derive(Message)]
+// error: #[message(local)]
 struct Connected(TcpStream);
 
 struct Reset;
