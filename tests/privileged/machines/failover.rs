@@ -18,6 +18,8 @@ const TRUST_NOBODY: &str = "--trusted_networks=";
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     Killed,
+    /// From then on, the network loses 5 % of all packets.
+    KilledAmidLosses,
     Stopped,
     CutFromPeers,
     CutFromAll,
@@ -159,8 +161,7 @@ fn every_fault(cluster: &mut Cluster, framework: Framework<'_>) {
     for fault in FAULTS {
         survive(cluster, fault, framework);
     }
-    cluster.network().lose(5);
-    survive(cluster, Fault::Killed, framework);
+    survive(cluster, Fault::KilledAmidLosses, framework);
 }
 
 fn survive(cluster: &mut Cluster, fault: Fault, framework: Framework<'_>) {
@@ -192,7 +193,7 @@ fn survive(cluster: &mut Cluster, fault: Fault, framework: Framework<'_>) {
         // π must be complete before the fault is healed.
         check_result(&mut pi, &log);
         match fault {
-            Fault::Killed => cluster.start_master(leader),
+            Fault::Killed | Fault::KilledAmidLosses => cluster.start_master(leader),
             Fault::Stopped => cluster.masters[leader].signal("-CONT"),
             _ => cluster.network().heal(),
         }
@@ -211,6 +212,10 @@ fn inject(cluster: &mut Cluster, fault: Fault, leader: usize) {
     let (own, peers, workers) = (ips(&[leader]), ips(&standbys(leader)), ips(&WORKERS));
     match fault {
         Fault::Killed => cluster.masters[leader].kill(),
+        Fault::KilledAmidLosses => {
+            cluster.network().lose(5);
+            cluster.masters[leader].kill();
+        }
         Fault::Stopped => cluster.masters[leader].signal("-STOP"),
         Fault::CutFromPeers => cluster.network().partition(&own, &peers),
         Fault::CutFromAll => {
