@@ -1,6 +1,6 @@
 //! `#[handlers]`.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{FnArg, ImplItem, ImplItemFn, ItemImpl, Pat, Type, parse_quote};
@@ -66,19 +66,22 @@ fn message_of(handler: &ImplItemFn) -> syn::Result<&Type> {
     Ok(&message.ty)
 }
 
-/// Returns the statement that installs `handler`. Its errors point at the handler's signature.
+/// Returns the statement that installs `handler`. Its errors point at the handler's name.
 fn install(handler: &ImplItemFn, message: &Type) -> TokenStream {
     let name = &handler.sig.ident;
-    let span = handler.sig.span();
-    let ctx = quote!(ctx);
+    // The names resolve as those that `add_to_initialize` declares.
+    let span = Span::call_site().located_at(name.span());
+    let ctx = quote_spanned!(span=> ctx);
     let takes_ctx = handler.sig.inputs.len() == 3;
     let call = if takes_ctx {
-        quote!(Self::#name(process, message, _ctx))
+        quote_spanned!(span=> Self::#name(process, message, _ctx))
     } else {
-        quote!(Self::#name(process, message))
+        quote_spanned!(span=> Self::#name(process, message))
     };
-    let parameters = quote!(|process: &mut Self, message: #message, _ctx: &mut libprocess::Context<Self>|);
-    let chooser = quote!(libprocess::macro_support::HandlerOf::<#message>(::std::marker::PhantomData));
+    let parameters =
+        quote_spanned!(span=> |process: &mut Self, message: #message, _ctx: &mut libprocess::Context<Self>|);
+    let chooser =
+        quote_spanned!(span=> libprocess::macro_support::HandlerOf::<#message>(::std::marker::PhantomData));
     if handler.sig.asyncness.is_some() {
         quote_spanned!(span=> #chooser.install_async(#ctx, async #parameters #call.await);)
     } else {
