@@ -99,7 +99,9 @@ impl Backups {
     fn check_latest(&mut self, ctx: &mut Context<Self>) {
         let (latest, started) = (self.latest.clone(), ctx.now());
         let lost = ctx.try_blocking(move || {
-            latest.filter(|it| !fs::read(it).is_ok_and(|it| Backup::decode(&it).is_ok()))
+            let path = latest?;
+            let is_intact = fs::read(&path).is_ok_and(|bytes| Backup::decode(&bytes).is_ok());
+            if is_intact { None } else { Some(path) }
         });
         ctx.then(lost, move |this, lost, ctx| {
             if this.latest.take_if(|latest| lost.is_ok_and(|it| it.as_ref() == Some(latest))).is_some() {

@@ -96,7 +96,7 @@ pub const NO_TEAM: &str = "_cluster";
 /// The body of `POST /actors/adopt`, which a program's first start under a new owner must pass.
 ///
 /// Release 1.0.0 has stored state under an account and a file name. If the client's account has such state, it is moved. If another
-/// account of the team has, or the state has moved to another name, the request fails with 409. An admin also moves that of a removed account.
+/// account of the team has, or the state has moved to another name, the request fails with 409. An admin also moves the state of a removed account.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Adoption {

@@ -65,7 +65,7 @@ pub struct Launch {
     pub nonce: String,
     /// For the commands in the job. `None` if the masters require a client certificate.
     pub access: Option<QueueAccess>,
-    /// Whether the queue takes several requests for shipped files in one message. That of 1.0.0 does not, and may lead while a
+    /// Whether the queue takes several requests for shipped files in one message. The queue of 1.0.0 does not, and may lead while a
     /// standby's machine is already upgraded.
     #[serde(default)]
     pub takes_batches: bool,

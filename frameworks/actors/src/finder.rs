@@ -42,7 +42,7 @@ pub(crate) enum Finder {
 
 pub(crate) struct TeamActors {
     pub(crate) store: Arc<dyn Store>,
-    /// The name of the own stack without its team, and those of its actors. They exist even before their first start.
+    /// The name of this stack without its team, and the names of its actors. The actors exist even before their first start.
     pub(crate) stack: Option<(String, BTreeSet<String>)>,
 }
 

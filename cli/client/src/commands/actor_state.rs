@@ -22,8 +22,8 @@ const PREFIX: &str = "actors/";
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos actors state                              the states of your teams, and of your account
-  mesos actors state remove /eng/counter/shard-0  that of one actor
-  mesos actors state remove /eng/counter          those of a stack
+  mesos actors state remove /eng/counter/shard-0  delete one actor's state
+  mesos actors state remove /eng/counter          delete the states of a stack's actors
 
 A name with a leading slash belongs to a team. Any other name is a program that you have run under your own account.")]
 pub(crate) struct StateFlags {
