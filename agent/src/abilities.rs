@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use libprocess::{Context, Deferred, Process};
 use mesos_checkpoint::{Layout, Write};
+use mesos_containerizer::isolators::gpu::GpuPool;
 use mesos_containerizer::runtime::trial::Trial;
 use mesos_discovery::{AgentFeatures, Defect};
 
@@ -29,6 +30,7 @@ pub struct SharedTrial {
 pub(crate) struct Abilities {
     /// What the isolators promise.
     promised: AgentFeatures,
+    gpus: Option<Arc<GpuPool>>,
     shared: SharedTrial,
     /// `None` if another agent runs the trials, or this agent has stopped.
     schedule: Mutex<Option<Schedule>>,
@@ -49,12 +51,13 @@ impl Abilities {
     pub(crate) fn new(
         trial: Trial,
         promised: AgentFeatures,
+        gpus: Option<Arc<GpuPool>>,
         shared: SharedTrial,
         work_dir: &Path,
     ) -> Abilities {
         let is_runner = shared.runner.get_or_init(|| work_dir.to_owned()) == work_dir;
         let schedule = is_runner.then_some(Schedule { trial, ticks_to_next: Some(0) });
-        Abilities { promised, shared, schedule: Mutex::new(schedule) }
+        Abilities { promised, gpus, shared, schedule: Mutex::new(schedule) }
     }
 
     pub(crate) fn features(&self) -> AgentFeatures {
@@ -62,6 +65,9 @@ impl Abilities {
         for defect in lock(&self.shared.found).iter() {
             features.missing.extend(&defect.disables);
             features.defects.push(defect.clone());
+        }
+        if let Some(gpus) = &self.gpus {
+            gpus.report(&mut features);
         }
         features
     }

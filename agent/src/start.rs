@@ -348,10 +348,10 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
             .map_or_else(|| flags.work_dir.join("fetch"), |dir| dir.join("mesos-fetch")),
         cache_bytes: *flags.fetcher_cache_size,
     };
-    let gpus = isolators::gpu::pool_of(&isolators);
+    let gpu_pool = isolators::gpu::pool_of(&isolators);
     let docker = flags
         .docker()
-        .map(|it| Docker::start(docker::Settings { gpus, ..it }))
+        .map(|it| Docker::start(docker::Settings { gpus: gpu_pool.clone(), ..it }))
         .transpose()
         .map_err(no_docker)?;
     let docker = docker.map(|docker| Isolators::from([Arc::new(docker) as Arc<dyn Isolator>]));
@@ -411,7 +411,8 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     isolators.iter().chain(docker).try_for_each(|isolator| isolator.recover(&running))?;
     supervisor.wait_for_orphans().map_err(no_supervisor(layout.work_dir()))?;
     let shared_trial = prepared.agent.flags.shared_trial.clone();
-    let abilities = Abilities::new(Trial::new(trial_settings), promised, shared_trial, layout.work_dir());
+    let abilities =
+        Abilities::new(Trial::new(trial_settings), promised, gpu_pool, shared_trial, layout.work_dir());
     // Running tasks wait for their agent, and may have leases. The first trial then follows the recovery.
     if running.is_empty() {
         abilities.tick();

@@ -11,10 +11,15 @@ use mesos_agent::{
     Cause, ContainerConfig, Containerizer, Host, Machine, ProgramEnd, Report, ReportKind, ResourceLimits,
     TaskConfig, Termination, Usage,
 };
+use mesos_api::gpus::SharedGpu;
+use mesos_api::preemptible::Preemptible;
+use mesos_api::resources::{Name, Resources};
+use mesos_api::usage::{Group, workload};
 use mesos_api::v1::{
     ContainerId, ContainerInfo, Resource, TaskId, TaskInfo, TaskState, TaskStatus, container_info,
     task_status,
 };
+use mesos_capacity::Load;
 use mesos_driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
@@ -26,6 +31,8 @@ use crate::disk::{Countdown, MemoryDisk};
 
 /// The resources of every agent.
 pub const RESOURCES: &str = "cpus:4;mem:1024;disk:100";
+/// Of each agent, in a cluster with GPUs.
+pub const N_GPUS: usize = 2;
 
 /// A task whose command starts with this word fails after a second.
 pub const CRASHES: &str = "crash";
@@ -46,6 +53,14 @@ pub fn use_executors(flags: &mut mesos_agent::Flags) {
     flags.containers.default_container_info = Some(docker);
 }
 
+/// Tasks of different kinds may overcommit an agent's CPUs.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Service,
+    Preemptible,
+    Other,
+}
+
 /// The tasks of an agent.
 #[derive(Default)]
 pub struct Tasks {
@@ -58,8 +73,7 @@ pub struct Tasks {
     pub launches: Vec<TaskInfo>,
     /// How many of its next health checks each task fails.
     pub failing_checks: BTreeMap<TaskId, usize>,
-    /// The CPUs of each running task.
-    running: BTreeMap<TaskId, f64>,
+    running: BTreeMap<TaskId, (Kind, Load)>,
     /// Tasks whose executor was shut down.
     pub ended_early: Vec<TaskId>,
     /// What batch workers have run, including before a reboot.
@@ -76,16 +90,34 @@ impl Tasks {
     }
 
     pub fn start(&mut self, task: &TaskInfo) {
-        let cpus = task.resources.iter().filter(|it| it.name == "cpus").filter_map(|it| it.scalar.as_ref());
-        self.running.insert(task.task_id.clone(), cpus.map(|it| it.value).sum());
+        let kind = match task.labels.as_ref().and_then(workload) {
+            _ if Preemptible::of_labels(task.labels.as_ref()).is_some() => Kind::Preemptible,
+            Some((Group::SERVICE, _)) => Kind::Service,
+            _ => Kind::Other,
+        };
+        let resources = Resources::from_checked(&task.resources).scalar_quantities();
+        self.running.insert(
+            task.task_id.clone(),
+            (kind, Load::of_task(resources, SharedGpu::of_labels(task.labels.as_ref()))),
+        );
         self.n_started += 1;
         self.launches.push(task.clone());
         if !self.started.insert(task.task_id.clone()) {
             self.broken.push(format!("{} runs twice", task.task_id));
         }
-        if self.running.values().sum::<f64>() > 4.0 {
+        let total = Resources::parse(&format!("{RESOURCES};gpus:{N_GPUS}"), "*")
+            .expect("resources")
+            .scalar_quantities();
+        let excess_of = |kinds: &[Kind]| {
+            let counted = self.running.values().filter(|(kind, _)| kinds.contains(kind));
+            counted.fold(Load::default(), |sum, (_, load)| sum + load).excess(&total)
+        };
+        let mut excess = excess_of(&[Kind::Service, Kind::Preemptible, Kind::Other]);
+        let must_fit: &[Kind] = if kind == Kind::Other { &[Kind::Service, Kind::Other] } else { &[kind] };
+        excess.set(Name::CPUS, excess_of(must_fit).get(&Name::CPUS));
+        if !excess.is_empty() {
             let running: Vec<_> = self.running().map(TaskId::to_string).collect();
-            self.broken.push(format!("more tasks than there are cpus: {running:?}"));
+            self.broken.push(format!("the tasks exceed the agent by {excess}: {running:?}"));
         }
     }
 

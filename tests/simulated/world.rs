@@ -81,6 +81,8 @@ pub struct SimulatedCluster {
     has_services: bool,
     /// Whether they also run the batch queue.
     has_queue: bool,
+    /// Whether each agent has [`containers::N_GPUS`], which tasks can share.
+    has_gpus: bool,
 }
 
 fn masters() -> Masters {
@@ -153,6 +155,7 @@ impl SimulatedCluster {
             n_lives: 0,
             has_services: false,
             has_queue: false,
+            has_gpus: false,
         };
         for n in 0..N_MASTERS {
             // The clocks drift. The lease tolerates a rate difference of 10%.
@@ -174,6 +177,13 @@ impl SimulatedCluster {
     /// A cluster that runs services and batch jobs.
     pub fn with_queue(seed: u64) -> SimulatedCluster {
         SimulatedCluster { has_queue: true, ..SimulatedCluster::new(seed) }.host_schedulers()
+    }
+
+    /// Restarts the agents with GPUs. Call this before any time has passed.
+    pub fn with_gpus(mut self) -> SimulatedCluster {
+        self.has_gpus = true;
+        (0..N_AGENTS).for_each(|n| self.restart_agent(n));
+        self
     }
 
     /// Restarts the masters with their schedulers, and makes the framework idle.
@@ -252,10 +262,15 @@ impl SimulatedCluster {
         if n % 2 == 1 {
             containers::use_executors(&mut flags);
         }
-        let prepared =
-            mesos_agent::prepare(self.sim.address(it.node), flags, it.computer.host()).expect("good flags");
+        let mut host = it.computer.host();
+        host.machine.gpus = self.has_gpus.then_some(containers::N_GPUS);
+        let prepared = mesos_agent::prepare(self.sim.address(it.node), flags, host).expect("good flags");
         it.failure = prepared.failure;
         it.up = self.sim.spawn(it.node, "slave(1)", prepared.agent).ok();
+        if let (Some(agent), true) = (&it.up, self.has_gpus) {
+            let features = mesos_discovery::AgentFeatures { gpu_mib: Some(16_000), ..Default::default() };
+            agent.call(|agent, ctx| agent.set_features(features, ctx));
+        }
     }
 
     fn crash_master(&mut self, n: usize) {

@@ -50,7 +50,8 @@ impl Agent {
         self.change_health(ctx, |health| health.failing_extensions = failing);
     }
 
-    pub(super) fn set_features(&mut self, features: AgentFeatures, ctx: &mut Context<Self>) {
+    /// Tells the master what this agent can do. An agent from [`start`](crate::start) finds that out by itself.
+    pub fn set_features(&mut self, features: AgentFeatures, ctx: &mut Context<Self>) {
         if self.features.as_ref() == Some(&features) {
             return;
         }

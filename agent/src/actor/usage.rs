@@ -50,7 +50,11 @@ impl UsageHistory {
         now: f64,
     ) -> BTreeMap<String, f64> {
         let mut sums = BTreeMap::new();
-        for (Measured { executor, container, user, prefix }, Usage { statistics, busy_gpus, .. }) in all {
+        for (
+            Measured { executor, container, user, prefix },
+            Usage { statistics, busy_gpus, gpu_memory, .. },
+        ) in all
+        {
             let cpu_secs = statistics.cpus_user_time_secs() + statistics.cpus_system_time_secs();
             let known = self.series.remove(&executor).filter(|it| it.container == container);
             // A new container may be older than the agent, so its first reading is only a baseline.
@@ -68,13 +72,17 @@ impl UsageHistory {
                 cpus: cpus as f32,
                 mem: mem as f32,
                 gpus: busy_gpus.map(|it| it as f32),
+                gpu_mem: gpu_memory.map(|mib| mib as f32),
             });
             self.series.insert(executor, series);
-            for (name, amount) in prefix
-                .iter()
-                .flat_map(|it| [(format!("{it}/cpus_used"), cpus), (format!("{it}/mem_used"), mem)])
+            let Some(prefix) = prefix else { continue };
+            let gpu_mem = gpu_memory.map(|mib| mib as f64);
+            for (name, amount) in
+                [("cpus", Some(cpus)), ("mem", Some(mem)), ("gpus", busy_gpus), ("gpu_mem", gpu_mem)]
             {
-                *sums.entry(name).or_default() += amount;
+                if let Some(amount) = amount {
+                    *sums.entry(format!("{prefix}/{name}_used")).or_default() += amount;
+                }
             }
         }
         self.expire(time, now);

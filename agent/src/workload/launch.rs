@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mesos_api::gpus::SharedGpu;
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
 use mesos_api::rates::Rate;
 use mesos_api::secrets::{HideSecrets, unresolved};
@@ -308,6 +309,7 @@ impl Workload {
                 self.settings.flags.cgroups_enable_cfs,
             ),
             rates: first.iter().flat_map(|task| Rate::all_in(&task.limits)).collect(),
+            shared_gpu: first.iter().find_map(|task| SharedGpu::of_labels(task.labels.as_ref())),
             is_checkpointed: checkpoint,
             is_leased: first.iter().any(|it| mesos_api::lease::is_requested(it.labels.as_ref())),
             ..ContainerConfig::default()

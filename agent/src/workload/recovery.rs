@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use libprocess::{Time, Upid};
+use mesos_api::gpus::SharedGpu;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, ContainerInfo, FrameworkId, TaskState};
 use mesos_checkpoint::ExecutorPath;
@@ -186,6 +187,10 @@ impl Workload {
             task: executor.has_no_process().then(task),
             command: executor.info.command.clone().unwrap_or_default(),
             resources: executor.resources().cloned().collect(),
+            shared_gpu: executor
+                .launched
+                .values()
+                .find_map(|task| SharedGpu::of_labels(task.labels.as_ref())),
             ..container(&container_id, executor.info.container.clone())
         };
         framework.executors.insert(executor.info.executor_id.clone(), executor);

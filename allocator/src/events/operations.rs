@@ -185,6 +185,28 @@ impl Allocator {
         Ok(())
     }
 
+    /// Records that a framework holds resources as if it had been offered them, whether or not they are available. While more
+    /// than an agent's total is held of a resource, none of it is offered. Each entry is allocated to a role.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent`, `UnknownFramework`, `NotAllocated` or `InvalidRole`.
+    pub fn lend(
+        &mut self,
+        framework_id: &FrameworkId,
+        agent_id: &AgentId,
+        resources: &Resources,
+    ) -> Result<()> {
+        let (agent, framework) = (self.agent(agent_id)?, self.framework(framework_id)?);
+        check_allocated(framework_id, agent_id, resources)?;
+        for (role, part) in resources.allocations() {
+            let client = self.track(framework, &role);
+            self.hold(client, agent, &part.unallocated());
+        }
+        self.unsettled.insert(agent.0);
+        Ok(())
+    }
+
     /// Records that a framework now uses resources that it was offered. Each entry is allocated to a role.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ pub mod discovery;
 mod docker_login;
 pub mod error;
 pub mod flags;
+mod gpu_usage;
 pub mod http;
 pub mod lists;
 pub mod logging;

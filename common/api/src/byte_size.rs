@@ -29,6 +29,20 @@ pub fn parse(text: &str) -> Result<u64, ByteSizeError> {
     bytes.ok_or_else(|| ByteSizeError::TooLarge(quoted()))
 }
 
+/// Parses a size as users write it, such as `512M` or `1.5g`, into MB. A plain number is in MB. As in Docker and Slurm, case is ignored.
+pub fn megabytes(text: &str) -> Option<f64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor = match unit.to_ascii_lowercase().as_str() {
+        "k" | "kb" | "ki" | "kib" => 1.0 / 1024.0,
+        "" | "m" | "mb" | "mi" | "mib" => 1.0,
+        "g" | "gb" | "gi" | "gib" => 1024.0,
+        "t" | "tb" | "ti" | "tib" => 1024.0 * 1024.0,
+        _ => return None,
+    };
+    let megabytes = number.parse::<f64>().ok()? * factor;
+    (megabytes.is_finite() && megabytes >= 0.0).then_some(megabytes)
+}
+
 /// Formats bytes in the largest unit that gives an integer: `1536KB`, `0B`.
 pub fn format(bytes: u64) -> String {
     let divides = |unit: &&(&str, u64)| bytes != 0 && bytes.is_multiple_of(unit.1);

@@ -36,6 +36,7 @@ pub mod expiry;
 pub mod file_tree;
 pub mod filter;
 pub mod flag;
+pub mod gpus;
 pub mod hooks;
 pub mod ids;
 pub mod image_name;
@@ -51,6 +52,7 @@ pub mod openapi;
 pub mod parts;
 #[cfg(feature = "pattern")]
 pub mod pattern;
+pub mod preemptible;
 pub mod problems;
 pub mod process_options;
 pub mod pull_progress;

@@ -92,6 +92,8 @@ pub enum Condition {
     AddressFailing,
     /// An instance has crashed, and the service has recovered.
     CrashedLately,
+    /// All instances are on one machine, and no other has the memory or the GPUs for one of them.
+    AtRisk,
 }
 
 impl Condition {
@@ -108,6 +110,7 @@ impl Condition {
             Condition::VolumeDetached => "volume_detached",
             Condition::AddressFailing => "address_failing",
             Condition::CrashedLately => "crashed_lately",
+            Condition::AtRisk => "at_risk",
         }
     }
 }

@@ -26,6 +26,9 @@ pub struct Sample {
     /// The sum of the utilization of its GPUs, each from 0 to 1. Absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gpus: Option<f32>,
+    /// The memory that it uses on its GPUs, in MiB. Absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_mem: Option<f32>,
 }
 
 impl Sample {
@@ -33,6 +36,7 @@ impl Sample {
     pub fn add(&mut self, other: Sample) {
         (self.cpus, self.mem) = (self.cpus + other.cpus, self.mem + other.mem);
         self.gpus = self.gpus.into_iter().chain(other.gpus).reduce(|sum, it| sum + it);
+        self.gpu_mem = self.gpu_mem.into_iter().chain(other.gpu_mem).reduce(|sum, mem| sum + mem);
     }
 }
 

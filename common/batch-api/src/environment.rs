@@ -25,6 +25,8 @@ pub fn job_variables(job: &Job, cluster_name: &str, nodes: &[NodeShare]) -> Vari
         slurm("JOB_NUM_NODES", nodes.len()),
         slurm("NNODES", nodes.len()),
         slurm("JOB_PARTITION", nodes.first().map_or("", |node| &node.partition)),
+        slurm("JOB_QOS", "normal"),
+        slurm("NODE_ALIASES", "(null)"),
         slurm("CLUSTER_NAME", cluster_name),
         slurm("TASKS_PER_NODE", fold_counts(nodes.iter().map(|node| task_slots(job, node)))),
         slurm("JOB_CPUS_PER_NODE", fold_counts(nodes.iter().map(|node| whole_cpus(node.cpus)))),
@@ -66,10 +68,11 @@ fn requested_variables(job: &Job, nodes: &[NodeShare]) -> Variables {
         Memory::PerNode(mib) => slurm("MEM_PER_NODE", mib),
         Memory::PerCpu(mib) => slurm("MEM_PER_CPU", mib),
     }));
-    all.extend(request.gpus.as_ref().map(|gpus| match gpus {
-        Gpus::Total(n) => slurm("GPUS", n),
-        Gpus::PerNode(n) => slurm("GPUS_PER_NODE", n),
-        Gpus::PerTask(n) => slurm("GPUS_PER_TASK", n),
+    all.extend(request.gpus.as_ref().and_then(|gpus| match gpus {
+        Gpus::Total(n) => Some(slurm("GPUS", n)),
+        Gpus::PerNode(n) => Some(slurm("GPUS_PER_NODE", n)),
+        Gpus::PerTask(n) => Some(slurm("GPUS_PER_TASK", n)),
+        Gpus::Share(_) => None,
     }));
     all.extend(request.cpus_per_gpu.map(|n| slurm("CPUS_PER_GPU", n)));
     all.extend(request.mem_per_gpu.map(|mib| slurm("MEM_PER_GPU", mib)));
@@ -100,9 +103,15 @@ pub fn attempt_variables(attempt: &Attempt) -> Variables {
 pub fn node_variables(job: &Job, node: &NodeShare, gpus: &[String]) -> Variables {
     let mut all = vec![
         ("SLURMD_NODENAME".to_owned(), node.host.clone()),
+        slurm("TOPOLOGY_ADDR", &node.host),
+        slurm("TOPOLOGY_ADDR_PATTERN", "node"),
+        slurm("PRIO_PROCESS", 0),
         slurm("JOB_USER", &job.owner.user),
         slurm("CPUS_ON_NODE", whole_cpus(node.cpus)),
     ];
+    if let Some(share) = &node.gpu_share {
+        all.push(slurm("SHARDS_ON_NODE", (share.fraction * Gpus::SHARDS as f64).ceil()));
+    }
     if !gpus.is_empty() {
         all.extend([
             slurm("GPUS_ON_NODE", gpus.len()),
@@ -125,7 +134,7 @@ pub fn fold_counts(counts: impl IntoIterator<Item = u32>) -> String {
 
 /// Returns whether a variable describes a job or a step. A job that another job submits must not inherit it.
 pub fn describes_job(name: &str) -> bool {
-    const PREFIXES: [&str; 18] = [
+    const PREFIXES: [&str; 23] = [
         "ARRAY_",
         "CPUS_",
         "GPUS",
@@ -141,12 +150,24 @@ pub fn describes_job(name: &str) -> bool {
         "NTASKS",
         "PROCID",
         "RESTART_COUNT",
+        "SHARDS_",
+        "SRUN_COMM_",
         "STEP",
         "SUBMIT_",
         "TASKS_PER_NODE",
+        "TASK_PID",
+        "TOPOLOGY_",
+        "LAUNCH_NODE_",
     ];
     name == "SLURMD_NODENAME"
+        || describes_mpi_rank(name)
         || name.strip_prefix("SLURM_").is_some_and(|rest| PREFIXES.iter().any(|it| rest.starts_with(it)))
+}
+
+/// Returns whether a variable tells a rank how to reach its PMI or PMIx server. `PMIX_MCA_*` are the user's settings.
+pub fn describes_mpi_rank(name: &str) -> bool {
+    ["PMI_FD", "PMI_JOBID", "PMI_RANK", "PMI_SIZE"].contains(&name)
+        || (name.starts_with("PMIX_") && !name.starts_with("PMIX_MCA_"))
 }
 
 #[cfg(test)]

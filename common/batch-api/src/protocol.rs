@@ -78,7 +78,10 @@ impl Launch {
     /// Returns the `data` of the worker's task.
     pub fn encode(&self) -> Vec<u8> {
         let sweep = &self.program.sweep;
+        let spec = &self.job.spec;
         let is_later = sweep.script.is_some()
+            || spec.is_preemptible()
+            || matches!(spec.request.gpus, Some(crate::Gpus::Share(_)))
             || !sweep.positions.is_empty()
             || sweep.parameters.iter().any(|parameter| parameter.is_zipped)
             || self
@@ -237,6 +240,8 @@ pub enum Termination {
     Cancelled,
     /// A user requeued it.
     Requeued,
+    /// Other work needs its resources. It gets its [warning](crate::Warning) instead of SIGTERM, if it has one.
+    Preempted,
     /// Another worker of the gang was lost.
     NodeFail,
     /// The main process has ended on the first node. There is no grace period.

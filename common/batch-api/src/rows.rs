@@ -32,6 +32,8 @@ pub enum State {
     NodeFail,
     /// Exceeded its memory limit.
     OutOfMemory,
+    /// Gave way to other work. It is a final state only for a job that cannot be requeued.
+    Preempted,
 }
 
 /// Why a job is pending, with Slurm's names where Slurm has one.
@@ -224,12 +226,31 @@ pub struct NodeShare {
     /// For all ranks together.
     #[serde(skip_serializing_if = "is_default")]
     pub gpus: u32,
+    /// Set if its one GPU is shared.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gpu_share: Option<GpuPart>,
     /// The indices of the GPUs, unique among the node's jobs. An agent that isolates GPUs selects the devices itself.
     #[serde(skip_serializing_if = "is_default")]
     pub gpu_ids: Vec<u32>,
     /// The indices of the CPUs, unique among the node's jobs. Empty if `cpus` is fractional.
     #[serde(skip_serializing_if = "is_default")]
     pub cpu_ids: Vec<u32>,
+}
+
+impl NodeShare {
+    /// Returns the GPUs that count for quota and accounting: a share counts as its fraction.
+    pub fn gpus_held(&self) -> f64 {
+        self.gpu_share.as_ref().map_or(self.gpus.into(), |share| share.fraction)
+    }
+}
+
+/// What an attempt holds of a GPU that it shares with its team.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GpuPart {
+    /// Of the GPU's memory.
+    pub fraction: f64,
+    /// Equal for the team's tasks on this node that are on the same GPU.
+    pub gpu_number: u32,
 }
 
 /// How a process ended. At most one field is not 0.
@@ -261,9 +282,12 @@ pub struct Usage {
     /// User and system time.
     #[serde(skip_serializing_if = "is_default")]
     pub cpu_ms: u64,
-    /// The peak resident memory on any one node.
+    /// The peak resident memory: of a job on any one node, or of any one rank of a step.
     #[serde(skip_serializing_if = "is_default")]
     pub peak_memory_kib: u64,
+    /// For a job, the same for only the processes outside its steps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub peak_script_memory_kib: u64,
 }
 
 /// A step of an attempt.
@@ -392,6 +416,7 @@ impl Usage {
     pub fn add_node(&mut self, other: &Usage) {
         self.cpu_ms = self.cpu_ms.saturating_add(other.cpu_ms);
         self.peak_memory_kib = self.peak_memory_kib.max(other.peak_memory_kib);
+        self.peak_script_memory_kib = self.peak_script_memory_kib.max(other.peak_script_memory_kib);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::gpus::GpuShare;
 use mesos_api::schema::Described;
 use mesos_api::{Timestamp, json, v1};
 use nix::sys::resource::Resource;
@@ -44,12 +45,18 @@ pub struct JobSpec {
     /// How many times a failed attempt is repeated.
     #[serde(skip_serializing_if = "is_default")]
     pub retries: u32,
-    /// Whether the loss of a node fails the job instead of requeueing it.
+    /// Whether the loss of a node or a preemption ends the job instead of requeueing it.
     #[serde(skip_serializing_if = "is_default")]
     pub no_requeue: bool,
     /// Whether an attempt is killed when its node loses contact with the masters, so that it never overlaps with the next.
     #[serde(skip_serializing_if = "is_default")]
     pub at_most_once: bool,
+    /// Asks for the job to be [preemptible](Self::is_preemptible) in any partition.
+    #[serde(skip_serializing_if = "is_default")]
+    pub preemptible: bool,
+    /// Set by the queue if the job is preemptible: how long it may take to stop.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grace_secs: Option<u64>,
     /// Whether the job waits for [`Action::Release`](crate::Action::Release).
     #[serde(skip_serializing_if = "is_default")]
     pub is_held: bool,
@@ -74,6 +81,11 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// Returns whether the job runs on what is idle, and gives way to all work that is not preemptible.
+    pub fn is_preemptible(&self) -> bool {
+        self.grace_secs.is_some()
+    }
+
     /// Returns where the job runs. A job without a shipment, as from `sbatch`, runs in its directory itself.
     pub fn ship_mode(&self) -> ShipMode {
         self.shipment.as_ref().map_or(ShipMode::Never, |it| it.mode)
@@ -155,9 +167,13 @@ pub struct Request {
     /// Defaults to 1.
     #[serde(skip_serializing_if = "is_default")]
     pub cpus_per_task: Option<f64>,
-    /// Without it, the job reserves 128 MiB for each CPU, and has no memory limit.
+    /// The queue fills in the partition's default. Without that, the job reserves 128 MiB for each CPU, has no memory limit, and is
+    /// killed first if its node runs out.
     #[serde(skip_serializing_if = "is_default")]
     pub memory: Option<Memory>,
+    /// Set by the queue: the most MiB that the job's partitions allow on one node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_max_mib: Option<u64>,
     /// Defaults to none.
     #[serde(skip_serializing_if = "is_default")]
     pub gpus: Option<Gpus>,
@@ -212,6 +228,27 @@ pub enum Gpus {
     PerNode(u32),
     /// For each rank, which sees only its own GPUs.
     PerTask(u32),
+    /// A part of one GPU on each node.
+    Share(GpuShare),
+}
+
+impl Gpus {
+    /// How many of Slurm's *shards* a GPU has.
+    pub const SHARDS: u64 = 8;
+}
+
+/// The interfaces through which the ranks of a step find each other: `srun --mpi`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mpi {
+    /// Both, so that the program's library chooses. PMIx only where the node has it.
+    #[default]
+    Any,
+    /// PMI 1 and 2, for MPICH and its derivatives.
+    Pmi,
+    /// PMIx, for Open MPI.
+    Pmix,
+    /// Each rank is on its own.
+    None,
 }
 
 /// The tasks of a job array.
@@ -289,7 +326,7 @@ pub struct Program {
     /// The submitter's soft limits, by names such as `NOFILE`. `None` is unlimited.
     #[serde(skip_serializing_if = "is_default")]
     pub rlimits: BTreeMap<String, Option<u64>>,
-    /// A signal before the time limit.
+    /// A signal before the time limit, and at a preemption.
     #[serde(skip_serializing_if = "is_default")]
     pub warning: Option<Warning>,
     /// An OCI image to run in.
@@ -373,7 +410,7 @@ impl Output {
     }
 }
 
-/// A signal that announces the time limit.
+/// A signal that announces the time limit or a preemption.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "TimeWarning")]

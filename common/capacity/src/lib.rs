@@ -1,7 +1,10 @@
-//! The messages with which the batch queue learns the cluster's capacity and claims a part of it.
+//! Who holds what of each agent, as the master tells the batch queue and the scheduler of services.
 //!
 //! Offers show only what is free now. To refuse impossible jobs and to plan ahead, a scheduler also needs the agents'
 //! totals and the usage of other frameworks. See `docs/batch-scheduling.md`.
+
+mod load;
+mod occupancy;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,8 +13,13 @@ use std::time::Duration;
 use libprocess::{Ask, Message};
 use mesos_api::Timestamp;
 use mesos_api::resources::{Quantities, Scalar};
-use mesos_api::v1::Unavailability;
+use mesos_api::v1::domain_info::FaultDomain;
+use mesos_api::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
+use mesos_api::v1::{DomainInfo, Offer, Unavailability};
 use serde::{Deserialize, Serialize};
+
+pub use self::load::Load;
+pub use self::occupancy::{Occupancy, PreemptibleTask};
 
 /// Scalar resources by name: `cpus`, `gpus`, `mem` in MiB, and others.
 pub type Amounts = BTreeMap<String, f64>;
@@ -41,8 +49,10 @@ pub fn maintenance_window(planned: Unavailability) -> Range<Timestamp> {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Message)]
 #[message(name = "mesos.CapacityRequest")]
 pub struct CapacityRequest {
-    /// The queue's framework. An `ask` comes from a temporary address, which does not identify it.
+    /// The sender's framework. An `ask` comes from a temporary address, which does not identify it.
     pub framework_id: String,
+    /// Whether the sender is the batch queue. It keeps track of its own tasks, and only it has a claim and caps.
+    pub is_from_queue: bool,
     /// What the first waiting job needs, by agent ID. Other frameworks may together hold only the rest of each agent.
     pub claim: BTreeMap<String, Amounts>,
     /// The role of that job. The claim does not bind roles with a higher priority.
@@ -60,7 +70,7 @@ impl Ask for CapacityRequest {
     }
 }
 
-/// The cluster without the tasks of the framework that asked.
+/// The cluster. The batch queue gets it without its own tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Message)]
 #[message(name = "mesos.Capacity")]
 pub struct Capacity {
@@ -95,10 +105,46 @@ pub struct AgentCapacity {
     pub services: Amounts,
     /// Used by the remaining frameworks.
     pub others: Amounts,
+    /// The tasks among `services` and `others` that share GPUs.
+    pub sharing: Load,
+    /// Not among `others`.
+    pub preemptible: Vec<PreemptibleTask>,
+    /// The memory of its smallest GPU in MiB, or 0 if that is unknown. `None` if it cannot share GPUs.
+    pub gpu_mib: Option<u64>,
+    /// What the first waiting job has claimed.
+    pub claimed: Amounts,
+    /// Whether it is outside the master's whitelist or region, so that no job may run there.
+    pub is_withheld: bool,
     /// Reserved and unused, by role.
     pub reserved: BTreeMap<String, Amounts>,
     /// Whether the claim has kept resources of this agent from another framework.
     pub is_contested: bool,
+}
+
+impl AgentCapacity {
+    /// Returns an offer of the agent `id` without resources, against which constraints can be checked.
+    pub fn description(&self, id: &str) -> Offer {
+        let domain = |(region, zone)| DomainInfo {
+            fault_domain: Some(FaultDomain {
+                region: RegionInfo { name: region },
+                zone: ZoneInfo { name: zone },
+            }),
+        };
+        Offer {
+            agent_id: id.into(),
+            hostname: self.host.clone(),
+            attributes: mesos_api::attributes::parse(&self.attributes).unwrap_or_default(),
+            domain: self.domain.clone().map(domain),
+            ..Offer::default()
+        }
+    }
+
+    /// Returns who holds what of the agent.
+    pub fn occupancy(&self) -> Occupancy {
+        let resources = quantities(&self.services) + &quantities(&self.others);
+        let firm = Load { resources, shares: self.sharing.shares.clone() };
+        Occupancy { total: quantities(&self.total), firm, preemptible: self.preemptible.clone() }
+    }
 }
 
 /// Whether an agent's resources are offered.
@@ -124,6 +170,6 @@ pub struct RoleCapacity {
     pub guarantees: Amounts,
     /// The quota's limits. A missing resource is unlimited.
     pub limits: Amounts,
-    /// Excludes descendant roles.
+    /// Excludes descendant roles. A GPU that the services of a stack share counts as a whole one.
     pub used: Amounts,
 }

@@ -64,6 +64,12 @@ pub struct AgentFeatures {
     /// What does not work on its machine. A feature can also be missing because `--isolation` does not ask for it.
     #[serde(default)]
     pub defects: Vec<Defect>,
+    /// The memory of its smallest GPU in MiB, or 0 if the driver does not say. `None` if it cannot share GPUs.
+    #[serde(default)]
+    pub gpu_mib: Option<u64>,
+    /// How many of the GPUs in its resources have stopped working.
+    #[serde(default)]
+    pub n_broken_gpus: u32,
 }
 
 /// The response of the master's `GET /features`.

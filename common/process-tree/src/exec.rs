@@ -17,3 +17,10 @@ pub fn explain_exec_error(program: &Path, error: io::Error) -> io::Error {
     }
     error
 }
+
+/// Returns whether this program is statically linked. `cfg!` cannot tell, because the release applies `crt-static`
+/// only to the last crate.
+pub fn is_static() -> bool {
+    // SAFETY: getauxval(3) has no preconditions. `AT_BASE` is the address of the dynamic loader.
+    unsafe { nix::libc::getauxval(nix::libc::AT_BASE) == 0 }
+}

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use procfs::FromRead;
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
-pub use self::exec::explain_exec_error;
+pub use self::exec::{explain_exec_error, is_static};
 pub use self::group::ProcessGroup;
 
 /// Makes this process a subreaper, so that orphaned descendants become its children.

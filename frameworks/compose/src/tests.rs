@@ -227,6 +227,21 @@ fn a_service_whose_completion_is_awaited_is_not_restarted() {
 }
 
 #[test]
+fn the_instances_that_ask_for_one_gpu_divide_one() {
+    let text = "services:
+      a: {image: i, gpus: all}
+      b: {image: i, gpus: all, deploy: {replicas: 3}}
+      two: {image: i, gpus: [{count: 2}]}
+      own: {image: i, gpus: all, x-mesos: {gpus: 1}}
+      part: {image: i, x-mesos: {gpus: 4G}}";
+    let stack = translate(text).unwrap().json();
+    let gpus = ["a", "b", "two", "own", "part"]
+        .map(|name| &stack[format!("/s/{name}")]["template"]["resources"]["gpus"]);
+    assert_eq!(json!(gpus), json!([0.25, 0.25, 2, 1, "4G"]));
+    assert_eq!(app("gpus: all")["template"]["resources"], json!({"cpus": 0.1, "mem": 128.0, "gpus": 1}));
+}
+
+#[test]
 fn a_job_is_restarted_only_with_a_policy() {
     for (policy, condition, max_restarts) in [
         ("", "no", None),

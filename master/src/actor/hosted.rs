@@ -12,9 +12,8 @@ impl Master {
         if from.is_on_same_node(ctx.upid())
             && let Ok(request) = CapacityRequest::decode(&body)
         {
-            let queue = request.framework_id.as_str().into();
-            ctx.reply(self.cluster.capacity(&queue, self.setup.cluster_name.clone().unwrap_or_default()));
-            self.act_on_message(ctx, move |cluster| cluster.set_claim(&queue, request));
+            ctx.reply(self.cluster.capacity(&request, self.setup.cluster_name.clone().unwrap_or_default()));
+            self.act_on_message(ctx, move |cluster| cluster.capacity_requested(request));
         }
     }
 

@@ -75,6 +75,7 @@ impl Master {
                 && let Some(hosts) = master.whitelist.take(read)
             {
                 tracing::info!(hosts = hosts.len(), "the whitelist has changed");
+                master.cluster.whitelist = Some(hosts.clone());
                 if let Some(allocator) = &master.allocator {
                     allocator.call(move |allocator, ctx| {
                         allocator.apply(ctx, |state, _| {

@@ -291,6 +291,7 @@ fn timed_out(cluster: &mut Cluster, timeout: Timeout) {
         }
         Timeout::MoreOffers { id, n_unanswered } => cluster.send_offers(&id, n_unanswered),
         Timeout::MoreStates(id) => cluster.send_states(&id),
+        Timeout::Grace(framework_id, task_id) => cluster.grace_timed_out(&framework_id, task_id),
         Timeout::Recovery => cluster.recovery_timed_out(),
         Timeout::Removal => cluster.removal_permitted(),
         Timeout::Confirmation(operation) => cluster.confirmation_timed_out(&operation),

@@ -87,6 +87,9 @@ fn apply(
         AllocatorCall::Convert { framework_id, agent_id, conversion } => {
             allocator.update_allocation(&framework_id, &agent_id, &[conversion])
         }
+        AllocatorCall::Lend { framework_id, agent_id, resources } => {
+            allocator.lend(&framework_id, &agent_id, &resources)
+        }
         AllocatorCall::Share { framework_id, agent_id, resources } => {
             allocator.share_again(&framework_id, &agent_id, &resources)
         }

@@ -1,13 +1,15 @@
-//! Reports the cluster's capacity to the batch queue. See [`mesos_capacity`].
+//! Reports the cluster's capacity to the schedulers that this master hosts. See [`mesos_capacity`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesos_api::attributes::AttributesDisplay;
 use mesos_api::problems::reported_workloads;
-use mesos_api::resources::{Quantities, Resources};
-use mesos_api::v1::{AgentInfo, FrameworkId};
-use mesos_capacity::{AgentCapacity, Availability, Capacity, RoleCapacity, amounts, maintenance_window};
+use mesos_api::resources::{Name, Quantities, Resources};
+use mesos_api::v1::{AgentInfo, DomainInfo, FrameworkId};
+use mesos_capacity::{
+    AgentCapacity, Availability, Capacity, CapacityRequest, RoleCapacity, amounts, maintenance_window,
+};
 
 use crate::cluster::Cluster;
 use crate::cluster::records::agent::Agent;
@@ -34,8 +36,28 @@ fn describe(info: &AgentInfo, total: &Resources) -> AgentCapacity {
 }
 
 impl Cluster {
-    /// Returns the capacity without the tasks of the framework `queue`.
-    pub(crate) fn capacity(&self, queue: &FrameworkId, cluster_name: String) -> Capacity {
+    /// Handles a request from this master's own node, once it is [answered](Self::capacity).
+    pub(crate) fn capacity_requested(&mut self, request: CapacityRequest) {
+        let framework_id = FrameworkId::from(request.framework_id.as_str());
+        self.hosted.insert(framework_id.clone());
+        if request.is_from_queue {
+            self.set_claim(&framework_id, request);
+            self.enforce_room();
+        }
+    }
+
+    /// Returns whether the allocator would not offer the agent to the batch queue.
+    pub(super) fn is_withheld(&self, agent: &Agent) -> bool {
+        let region =
+            |domain: &Option<DomainInfo>| Some(domain.as_ref()?.fault_domain.as_ref()?.region.name.clone());
+        let is_remote =
+            region(&agent.info.domain).zip(region(&self.info.domain)).is_some_and(|(its, own)| its != own);
+        is_remote || self.whitelist.as_ref().is_some_and(|hosts| !hosts.contains(&agent.info.hostname))
+    }
+
+    pub(crate) fn capacity(&self, request: &CapacityRequest, cluster_name: String) -> Capacity {
+        let framework_id = FrameworkId::from(request.framework_id.as_str());
+        let queue = request.is_from_queue.then_some(&framework_id);
         let registered = self.agents.registered().values();
         let mut agents: BTreeMap<_, _> =
             registered.map(|it| (it.id.to_string(), self.agent_capacity(it, queue))).collect();
@@ -57,10 +79,10 @@ impl Cluster {
         }
     }
 
-    fn agent_capacity(&self, agent: &Agent, queue: &FrameworkId) -> AgentCapacity {
+    fn agent_capacity(&self, agent: &Agent, queue: Option<&FrameworkId>) -> AgentCapacity {
         let (mut services, mut others, mut reserved) =
             (Quantities::new(), Quantities::new(), agent.total.reserved());
-        for (id, used) in agent.used.iter().filter(|(id, _)| *id != queue) {
+        for (id, used) in agent.used.iter().filter(|(id, _)| Some(*id) != queue) {
             let workloads = self.frameworks.get(id).and_then(|it| reported_workloads(&it.info));
             let sum = if workloads == Some("services") { &mut services } else { &mut others };
             *sum += &usable(used);
@@ -73,11 +95,24 @@ impl Cluster {
         } else {
             Availability::Inactive
         };
+        let preemptible = match queue {
+            Some(_) => Vec::new(),
+            None => self.preemptible_tasks(agent).into_iter().map(|(_, held)| held).collect(),
+        };
+        let claim = self.claim.get(self.now);
         AgentCapacity {
             availability,
             maintenance: agent.unavailability.map(maintenance_window),
             services: amounts(&services),
             others: amounts(&others),
+            sharing: self.firm_shares(agent, |task| Some(&task.framework_id) != queue),
+            preemptible,
+            gpu_mib: agent.features.as_ref().and_then(|features| features.gpu_mib),
+            claimed: claim
+                .and_then(|(_, request)| request.claim.get(agent.id.as_str()))
+                .cloned()
+                .unwrap_or_default(),
+            is_withheld: self.is_withheld(agent),
             reserved: reserved
                 .reservations()
                 .into_iter()
@@ -88,11 +123,17 @@ impl Cluster {
         }
     }
 
-    fn role_capacities(&self, queue: &FrameworkId) -> BTreeMap<String, RoleCapacity> {
+    fn role_capacities(&self, queue: Option<&FrameworkId>) -> BTreeMap<String, RoleCapacity> {
         let mut used: BTreeMap<String, Quantities> = BTreeMap::new();
-        let others = self.agents.registered().values().flat_map(|it| &it.used).filter(|(id, _)| *id != queue);
+        let others =
+            self.agents.registered().values().flat_map(|it| &it.used).filter(|(id, _)| Some(*id) != queue);
         for (role, resources) in others.flat_map(|(_, it)| it.allocations()) {
             *used.entry(role).or_default() += &usable(&resources);
+        }
+        for agent in self.agents.registered().values() {
+            for (role, unreserved) in self.rest_of_stack_gpus(agent) {
+                used.entry(role).or_default().increase(&Name::GPUS, unreserved);
+            }
         }
         let mut roles: BTreeMap<String, RoleCapacity> = BTreeMap::new();
         for (role, used) in used {

@@ -135,6 +135,12 @@ pub(crate) enum AllocatorCall {
         agent_id: AgentId,
         resources: Resources,
     },
+    /// A hosted scheduler takes resources that it was not offered. They count as offered from now on.
+    Lend {
+        framework_id: FrameworkId,
+        agent_id: AgentId,
+        resources: Resources,
+    },
     /// Resources are available again. `allocated` is true if they were in use rather than only offered.
     Recover {
         framework_id: FrameworkId,
@@ -198,6 +204,8 @@ pub(crate) enum Timeout {
     MoreStates(FrameworkId),
     /// The reregistration timeout of a disconnected agent expired.
     AgentReregistration { id: AgentId, connection: u64 },
+    /// The grace period of a preempted task is over.
+    Grace(FrameworkId, mesos_api::v1::TaskId),
     /// The timeout for agents to reregister after a failover expired.
     Recovery,
     /// The rate limit permits marking another agent unreachable.

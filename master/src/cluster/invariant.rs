@@ -1,5 +1,7 @@
 //! The invariants that span several tables. Each table checks its own.
 
+use mesos_api::resources::Name;
+
 use super::Cluster;
 use super::violation::InvariantViolation;
 use crate::cluster::records::agent::Agent;
@@ -60,8 +62,13 @@ impl Cluster {
                 _ => return Err(InvariantViolation::AgentOffer { id, offer_id: offer_id.clone() }),
             }
         }
+        if !self.hosted.is_empty() {
+            // Preemptible tasks run on what is offered to others, and a service's replacement may overcommit CPUs.
+            taken.retain(|entry| !entry.is_revocable() && *entry.name() != Name::CPUS);
+        }
+        let has_overfull_gpus = !self.firm_load(agent).excess(&agent.capacity()).get(&Name::GPUS).is_zero();
         // A shared volume may be used and offered any number of times.
-        if !agent.total.contains(&taken.unallocated().non_shared()) {
+        if has_overfull_gpus || !agent.total.contains(&taken.unallocated().non_shared()) {
             return Err(InvariantViolation::Overcommitted { id, total: Box::new(agent.total.clone()) });
         }
         Ok(())

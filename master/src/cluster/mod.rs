@@ -22,6 +22,7 @@ pub(crate) mod frameworks;
 mod histories;
 mod ids;
 mod invariant;
+mod occupancy;
 pub(crate) mod offers;
 mod operator;
 mod operator_request;
@@ -44,6 +45,7 @@ mod unresponsive;
 pub(crate) mod validation;
 mod violation;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -131,6 +133,10 @@ pub(crate) struct Cluster {
     pub agents: Agents,
     pub offers: OfferTable,
     claim: Claim,
+    /// The schedulers that run on this master's node, and have asked for the capacity.
+    hosted: BTreeSet<FrameworkId>,
+    /// The hostnames in `--whitelist`.
+    pub(crate) whitelist: Option<BTreeSet<String>>,
     reconciliations: Reconciliations,
     removals: RemovalQueue,
     /// A copy of the registry's quotas, weights and maintenance state.

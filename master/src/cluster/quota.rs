@@ -148,7 +148,7 @@ impl Cluster {
         self.update_quota(vec![QuotaConfig { role, ..QuotaConfig::default() }], true)
     }
 
-    fn quota_of(&self, role: &str) -> Option<mesos_allocator::Quota> {
+    pub(super) fn quota_of(&self, role: &str) -> Option<mesos_allocator::Quota> {
         self.policy.quotas().ok()?.remove(role)
     }
 }

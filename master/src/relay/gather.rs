@@ -295,7 +295,7 @@ mod tests {
             host: host.into(),
             has_ended: false,
         };
-        let sample = |time, cpus| Sample { time, cpus, mem: 1.0, gpus: None };
+        let sample = |time, cpus| Sample { time, cpus, mem: 1.0, ..Sample::default() };
         let answers = vec![
             (source("a"), Ok(vec![sample(15, 1.0), sample(30, 1.0)])),
             (source("b"), Ok(vec![sample(30, 0.5)])),

@@ -4,6 +4,7 @@
 
 mod faults;
 mod policy;
+mod pool;
 pub mod worker;
 
 use std::collections::BTreeMap;
@@ -46,7 +47,11 @@ fn array(n_tasks: u32) -> Value {
 
 impl History {
     fn new(seed: u64) -> History {
-        let mut history = History { world: SimulatedCluster::with_queue(seed), n_submissions: 0 };
+        History::in_world(SimulatedCluster::with_queue(seed))
+    }
+
+    fn in_world(world: SimulatedCluster) -> History {
+        let mut history = History { world, n_submissions: 0 };
         history.world.sim.log_nothing();
         history.world.sim.network().move_values();
         history.wait_until("all agents register", |it| (0..N_AGENTS).all(|n| it.world.is_registered(n)));

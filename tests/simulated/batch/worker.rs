@@ -138,7 +138,7 @@ impl Executor for Worker {
     fn launch_task(&mut self, calls: &mut Calls<'_>, task: TaskInfo) {
         self.tasks.lock().start(&task);
         self.tasks.lock().ready_at.insert(task.task_id.to_string(), clock(calls).as_secs_f64());
-        self.launch = serde_json::from_slice(check_version(task.data()).unwrap()).unwrap();
+        self.launch = serde_json::from_slice(Launch::body(task.data()).unwrap()).unwrap();
         self.attempts = Attempts::new(&self.launch);
         self.task_id = Some(task.task_id.clone());
         calls.report(task.task_id, TaskState::TaskRunning, None).unwrap();

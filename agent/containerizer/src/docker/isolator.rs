@@ -157,7 +157,7 @@ impl Shared {
 
     fn assign_gpus(&self, config: &ContainerConfig) -> Result<Option<GpuGrant>, IsolatorError> {
         let Some(pool) = &self.settings.gpus else { return Ok(None) };
-        let grant = pool.grant(&config.id, &config.resources)?;
+        let grant = pool.grant(config)?;
         if !grant.indices.is_empty() {
             let (directory, text) = (self.gpu_records(), json!(grant.indices).to_string());
             let written = fs::create_dir_all(&directory)
@@ -367,6 +367,13 @@ impl Isolator for Docker {
 
     fn resume(&self, config: &ContainerConfig) {
         self.0.known().insert(config.id.clone(), kind_of(config));
+        if let Some(pool) = &self.0.settings.gpus {
+            pool.resume(config);
+        }
+    }
+
+    fn watch(&self, container: &ContainerId) -> Option<libprocess::Future<Limitation>> {
+        self.0.settings.gpus.as_ref()?.watch(container)
     }
 
     fn processes(&self, container: &ContainerId) -> Vec<u32> {
@@ -416,6 +423,10 @@ impl Isolator for Docker {
 
     fn busy_gpus(&self, container: &ContainerId) -> Option<f64> {
         self.0.settings.gpus.as_ref()?.busy(container)
+    }
+
+    fn gpu_memory(&self, container: &ContainerId) -> Option<u64> {
+        self.0.settings.gpus.as_ref()?.memory(container)
     }
 
     fn usage(&self, container: &ContainerId, _: &[Stat], usage: &mut ResourceStatistics) {

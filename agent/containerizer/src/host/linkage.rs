@@ -2,14 +2,7 @@
 //!
 //! `main` restricts NSS to files and DNS, and code that would call dlopen(3) must check `is_static` first.
 
-use nix::libc::{AT_BASE, getauxval};
-
-/// Returns whether this program is statically linked. `cfg!` cannot tell, because the release applies `crt-static`
-/// only to the last crate.
-pub fn is_static() -> bool {
-    // SAFETY: getauxval(3) has no preconditions. `AT_BASE` is the address of the dynamic loader.
-    unsafe { getauxval(AT_BASE) == 0 }
-}
+pub use mesos_process_tree::is_static;
 
 /// Returns a suffix for the error about an unknown user. It is empty unless this program is statically linked.
 pub fn unknown_user_hint() -> &'static str {

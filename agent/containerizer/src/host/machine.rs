@@ -5,7 +5,7 @@ use std::path::Path;
 use mesos_api::v1::Resource;
 use procfs::{Current, Meminfo};
 
-use crate::plan::ResourceLimits;
+use crate::plan::{ContainerConfig, ResourceLimits};
 
 /// The detected resources of a machine. Small defaults replace unknown values.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -46,6 +46,18 @@ pub fn scalar_amount(resources: &[Resource], name: &str) -> f64 {
         .filter(|r| r.name == name)
         .filter_map(|r| r.scalar.as_ref())
         .fold(0.0, |sum, s| sum + s.value)
+}
+
+impl ContainerConfig {
+    /// Returns the container's `oom_score_adj`. A job that has named no memory is the first to go when the host runs out,
+    /// however small each of its processes is beside a neighbour's.
+    pub(crate) fn oom_score(&self) -> Option<u32> {
+        const FIRST_TO_GO: u32 = 1000;
+        if self.is_from_queue && self.limits.mem.is_some_and(f64::is_infinite) {
+            return Some(FIRST_TO_GO);
+        }
+        self.limits.oom_score(&self.resources)
+    }
 }
 
 impl ResourceLimits {

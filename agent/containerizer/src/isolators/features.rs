@@ -44,7 +44,7 @@ pub fn of(isolation: &str, left_out: &LeftOut) -> AgentFeatures {
         // Some GPUs may still be offered.
         defects.push(Defect::new("has a problem with its GPUs", reason));
     }
-    AgentFeatures { missing, defects }
+    AgentFeatures { missing, defects, ..AgentFeatures::default() }
 }
 
 /// Groups the isolators that were left out by their reason.

@@ -87,6 +87,7 @@ impl Isolation {
             isolator.usage(&self.container, processes, &mut usage.statistics);
             isolator.status(&self.container, &mut usage.status);
             usage.busy_gpus = usage.busy_gpus.or_else(|| isolator.busy_gpus(&self.container));
+            usage.gpu_memory = usage.gpu_memory.or_else(|| isolator.gpu_memory(&self.container));
             Ok(())
         });
     }
@@ -137,4 +138,6 @@ pub struct Usage {
     pub status: ContainerStatus,
     /// See [`Isolator::busy_gpus`].
     pub busy_gpus: Option<f64>,
+    /// See [`Isolator::gpu_memory`].
+    pub gpu_memory: Option<u64>,
 }

@@ -301,7 +301,8 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
             Some(cgroups) => cgroups,
             None => Arc::new(gpu::Records(settings.layout.work_dir().join("gpus"))),
         };
-        isolators.push(Arc::new(gpu::Gpus::new(&settings.gpus, devices)));
+        let started = gpu::Gpus::new(&settings.gpus, devices);
+        isolators.push(Arc::new(started.map_err(|error| SetupError::Thread(gpu::NAME, error))?));
     }
     Ok(isolators.into())
 }

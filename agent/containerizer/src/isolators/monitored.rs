@@ -111,6 +111,10 @@ impl Isolator for Monitored {
         self.or_default(|it| it.busy_gpus(container))
     }
 
+    fn gpu_memory(&self, container: &ContainerId) -> Option<u64> {
+        self.or_default(|isolator| isolator.gpu_memory(container))
+    }
+
     fn status(&self, container: &ContainerId, status: &mut ContainerStatus) {
         self.or_default(|it| it.status(container, status));
     }

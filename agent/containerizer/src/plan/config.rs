@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesos_api::gpus::SharedGpu;
 use mesos_api::process_options::{JobProfile, ProcessOptions};
 use mesos_api::rates::Rates;
 use mesos_api::team_ids::TeamIds;
@@ -48,6 +49,8 @@ pub struct ContainerConfig {
     pub parent: Option<Arc<LaunchRecord>>,
     /// The initial resource requests.
     pub resources: Vec<Resource>,
+    /// The GPU that a fraction of `gpus` in the resources is part of.
+    pub shared_gpu: Option<SharedGpu>,
     /// The limits up to which the container may exceed its requests.
     pub limits: ResourceLimits,
     /// The limits on disk I/O and network bandwidth. They do not change while the container runs.

@@ -132,6 +132,11 @@ pub trait Isolator: Any + Send + Sync {
         None
     }
 
+    /// Returns the MiB that the container holds on its GPUs, if this isolator has given it any.
+    fn gpu_memory(&self, _container: &ContainerId) -> Option<u64> {
+        None
+    }
+
     /// Adds status information such as IP addresses and cgroups.
     fn status(&self, _container: &ContainerId, _status: &mut ContainerStatus) {}
 

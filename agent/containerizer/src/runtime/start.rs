@@ -195,7 +195,7 @@ pub(super) fn plan(
         overlay: None,
         libraries: None,
         limits: Vec::new(),
-        oom_score: config.limits.oom_score(&config.resources),
+        oom_score: config.oom_score(),
         capabilities: None,
         no_new_privileges: false,
         seccomp: Vec::new(),

@@ -203,6 +203,7 @@ impl Agent {
             trusts_image_users: self.workload.executor_of(id.root()).is_some_and(|it| it.trusts_image_users),
             team_ids: self.workload.executor_of(id.root()).and_then(|it| TeamIds::nth(it.team_number?)),
             is_from_queue: false,
+            shared_gpu: None,
             is_trial: false,
             account: None,
             parent: None,

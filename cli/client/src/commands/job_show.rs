@@ -108,6 +108,9 @@ pub(crate) fn show(queue: &QueueSession, selected: &JobRef, is_json: bool) -> an
     facts.extend((job.owner.name() != job.owner.user).then(|| ("Unix user", job.owner.user.clone())));
     facts.extend(job.image_digest.clone().map(|digest| ("image", digest)));
     facts.extend(job.spec.time_limit_secs.map(|secs| ("time limit", span(secs as f64))));
+    if let Some(grace_secs) = job.spec.grace_secs {
+        facts.push(("preemptible", format!("with {} of grace", span(grace_secs as f64))));
+    }
     match &view.rows[..] {
         [row] if job.spec.array.is_none() || selected.indices.is_some() => {
             facts.extend(
@@ -125,6 +128,13 @@ pub(crate) fn show(queue: &QueueSession, selected: &JobRef, is_json: bool) -> an
     facts.extend(
         view.rows.iter().find(|it| it.state == State::Pending).map(|it| ("reason", describe::pending(it))),
     );
+    if job.spec.request.gpus.is_some() && overall_state(&view) == State::Running {
+        let name = if job.spec.array.is_some() { "GPU usage, all tasks" } else { "GPU usage" };
+        facts.extend(
+            crate::gpu_usage::current(&queue.master, &[("job", &job.id.to_string())])
+                .map(|usage| (name, usage)),
+        );
+    }
     facts.extend(describe::lost_attempts(&view).map(|it| ("lost attempt", it)));
     let facts =
         facts.into_iter().filter(|(_, it)| !it.is_empty()).map(|(name, it)| vec![name.to_owned(), it]);
@@ -134,11 +144,9 @@ pub(crate) fn show(queue: &QueueSession, selected: &JobRef, is_json: bool) -> an
 
 fn attempt_facts(row: &mesos_batch_api::JobRow) -> Vec<(&'static str, String)> {
     let mut facts = vec![("state", state_name(row.state).to_owned())];
-    facts.extend(
-        row.nodes.iter().map(|it| {
-            ("node", format!("{} (cpus:{};mem:{};gpus:{})", it.host, it.cpus, it.mem_mib, it.gpus))
-        }),
-    );
+    facts.extend(row.nodes.iter().map(|it| {
+        ("node", format!("{} (cpus:{};mem:{};gpus:{})", it.host, it.cpus, it.mem_mib, it.gpus_held()))
+    }));
     facts.extend((row.restarts > 0).then(|| ("restarts", row.restarts.to_string())));
     facts.extend(row.previous.as_ref().map(|it| ("last attempt", describe::failure(it))));
     facts.extend(describe::elapsed_secs(row).map(|secs| ("run time", span(secs))));
@@ -161,7 +169,11 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
         [row] if view.job.spec.array.is_none() || selected.indices.is_some() => {
             // The state stands even if the agent is unreachable.
             let stderr = is_failure(row.state).then(|| stderr_tail(queue, &view.job, row).ok()).flatten();
-            (describe::status(row), row.index.into_iter().collect(), stderr.unwrap_or_default())
+            (
+                describe::status(row) + &describe::preemption(row),
+                row.index.into_iter().collect(),
+                stderr.unwrap_or_default(),
+            )
         }
         rows => {
             let pending = rows.iter().find(|row| row.state == State::Pending);

@@ -14,7 +14,7 @@ use super::submit::flags::{time_limit, whole_secs};
 use crate::change::ChangeFlags;
 use crate::error::CommandError;
 use crate::lists::{List, ListFlags, OutputFlags, amount, column, lines_of};
-use crate::output::{counted, now, outln, print, span};
+use crate::output::{counted, megabytes, now, outln, print, span};
 
 static PARTITIONS: List<Partition> = List {
     columns: &[
@@ -22,6 +22,15 @@ static PARTITIONS: List<Partition> = List {
         column("NODES", |it| if it.nodes.is_empty() { "all".to_owned() } else { hostlist::fold(&it.nodes) }),
         amount("DEFAULT TIME", |it| time(it.default_time_secs)),
         amount("MAX TIME", |it| time(it.max_time_secs)),
+        amount("MEM PER CPU", |partition| memory(partition.default_mem_per_cpu_mib)),
+        amount("MAX MEM", |partition| memory(partition.max_mem_mib)),
+        column("PREEMPTIBLE", |partition| {
+            let grace = time(partition.grace_secs.or(Some(Partition::GRACE_SECS_DEFAULT)));
+            format!(
+                "{}, with {grace} of grace",
+                if partition.is_preemptible { "always" } else { "on request" }
+            )
+        }),
     ],
     ..List::of("partitions", &["name"])
 };
@@ -41,6 +50,8 @@ static USAGE: List<AccountedUsage> = List {
 #[command(after_help = "Examples:
   mesos admin queue                                list the partitions and limits
   mesos admin queue partition gpu --nodes='g[1-4]' --default-time=1hrs --max-time=2days
+  mesos admin queue partition main --default-mem-per-cpu=2G --max-mem=100G
+  mesos admin queue partition spare --preemptible --grace=1mins
   mesos admin queue limit '*' --gpus=4             for each user; `mesos admin quota` limits a team
   mesos admin queue usage --from=2026-01-01 --to=2026-03-31")]
 pub(crate) struct QueueFlags {
@@ -52,7 +63,7 @@ pub(crate) struct QueueFlags {
 
 #[derive(Subcommand, Debug, Clone)]
 enum QueueCommand {
-    /// Create or change a partition: a named set of nodes with time limits. Settings that are not named keep their values.
+    /// Create or change a partition: a named set of nodes with limits on time and memory. Settings that are not named keep their values.
     Partition(PartitionFlags),
     /// Remove a partition.
     RemovePartition {
@@ -117,6 +128,21 @@ struct PartitionFlags {
     /// Highest time limit of a job, such as 2days, or `none`.
     #[arg(long = "max-time", value_name = "DURATION", value_parser = secs)]
     max_time_secs: Option<u64>,
+    /// Memory of a job that names none, for each of its CPUs, such as 2G, or `none`. It is also that job's limit.
+    #[arg(long = "default-mem-per-cpu", value_name = "SIZE", value_parser = mib)]
+    default_mem_per_cpu_mib: Option<u64>,
+    /// Most memory of a job on one node, such as 100G, or `none`. Without a default, a job that names none gets this.
+    #[arg(long = "max-mem", value_name = "SIZE", value_parser = mib)]
+    max_mem_mib: Option<u64>,
+    /// Make all its jobs preemptible.
+    #[arg(long = "preemptible")]
+    is_preemptible: bool,
+    /// Make only those of its jobs preemptible that ask for it, as in a new partition.
+    #[arg(long = "no-preemptible", conflicts_with = "is_preemptible")]
+    is_not_preemptible: bool,
+    /// How long a preemptible job may take to stop, up to 4mins. A new partition has 30secs.
+    #[arg(long = "grace", value_name = "DURATION", value_parser = secs)]
+    grace_secs: Option<u64>,
     #[command(flatten)]
     flags: ChangeFlags,
 }
@@ -129,6 +155,14 @@ fn nodes(text: &str) -> anyhow::Result<BTreeSet<String>> {
 
 fn secs(text: &str) -> anyhow::Result<u64> {
     if text == "none" { Ok(0) } else { time_limit(text).map(whole_secs) }
+}
+
+fn mib(text: &str) -> anyhow::Result<u64> {
+    if text == "none" { Ok(0) } else { Ok(crate::task_flags::size::megabytes(text)?.ceil() as u64) }
+}
+
+fn memory(mib: Option<u64>) -> String {
+    mib.map_or("–".to_owned(), |mib| megabytes(mib as f64))
 }
 
 fn time(secs: Option<u64>) -> String {
@@ -149,17 +183,20 @@ pub(crate) fn run(QueueFlags { command, list }: QueueFlags) -> anyhow::Result<Ex
         Some(QueueCommand::Usage { from, to, list }) => {
             return print_usage(from, to, &list).map(|()| ExitCode::SUCCESS);
         }
-        Some(QueueCommand::Partition(PartitionFlags {
-            name,
-            nodes,
-            is_default,
-            default_time_secs,
-            max_time_secs,
-            flags,
-        })) => {
-            let is_default = is_default.then_some(true);
-            let update = PartitionUpdate { name, nodes, is_default, default_time_secs, max_time_secs };
-            (PolicyChange::SetPartition(update), flags)
+        Some(QueueCommand::Partition(partition)) => {
+            let update = PartitionUpdate {
+                name: partition.name,
+                nodes: partition.nodes,
+                is_default: partition.is_default.then_some(true),
+                default_time_secs: partition.default_time_secs,
+                max_time_secs: partition.max_time_secs,
+                default_mem_per_cpu_mib: partition.default_mem_per_cpu_mib,
+                max_mem_mib: partition.max_mem_mib,
+                is_preemptible: (partition.is_preemptible || partition.is_not_preemptible)
+                    .then_some(partition.is_preemptible),
+                grace_secs: partition.grace_secs,
+            };
+            (PolicyChange::SetPartition(update), partition.flags)
         }
         Some(QueueCommand::RemovePartition { name, flags }) => (PolicyChange::RemovePartition(name), flags),
         Some(QueueCommand::Limit { user, cpus, gpus, flags }) => {

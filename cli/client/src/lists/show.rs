@@ -119,6 +119,7 @@ struct TaskStatus {
 /// Formats a task's ports, limits and status history.
 fn history(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<String> {
     let of = [("framework_id", &*task.framework_id), ("task_id", &*task.id)];
+    let subject = [("task", &*task.id), ("framework", &*task.framework_id)];
     let task =
         client.get_json::<Tasks>(&with_query("/tasks", &of))?.tasks.into_iter().next().unwrap_or_default();
     let mut facts = Vec::new();
@@ -130,6 +131,8 @@ fn history(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<String> {
         let limit = limit.as_f64().map_or("none".to_owned(), number);
         facts.push(vec![format!("limit of {name}"), limit]);
     }
+    facts
+        .extend(crate::gpu_usage::current(client, &subject).map(|usage| vec!["GPU usage".to_owned(), usage]));
     let cells = |status: &TaskStatus| {
         let state = status.state.trim_start_matches("TASK_").to_ascii_lowercase();
         let at = status.timestamp.map_or(String::new(), |at| format!("{} ago", span(now() - at)));

@@ -2,13 +2,14 @@
 
 mod rate;
 mod secrets;
-mod size;
+pub(crate) mod size;
 mod volume;
 
 use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args};
-use mesos_api::resources::Resources;
+use mesos_api::gpus::GpuAmount;
+use mesos_api::resources::{Entry, Name, Resources, Value as ResourceValue};
 use mesos_api::v1::{Volume, environment};
 use mesos_services_api::spec::{self, Command, EnvValue, TaskTemplate};
 pub use rate::RateFlags;
@@ -29,9 +30,9 @@ pub struct TaskFlags {
     /// Sandbox disk space per task, such as 10G. A plain number is in MB.
     #[arg(long = "disk", value_name = "SIZE", value_parser = size::megabytes)]
     disk: Option<f64>,
-    /// GPUs per task.
+    /// GPUs per task. A job or a service can also have a share of one: a fraction such as 0.25, or an amount of its memory such as 4G.
     #[arg(long = "gpus", value_name = "N")]
-    gpus: Option<u32>,
+    pub(crate) gpus: Option<GpuAmount>,
     /// Set an environment variable. Repeatable. Also accepts a JSON object of strings.
     #[arg(short = 'e', long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = variables)]
     env: Vec<BTreeMap<String, String>>,
@@ -96,12 +97,28 @@ impl TaskFlags {
 
     pub(crate) fn amounts(&self) -> impl Iterator<Item = (&'static str, Value)> {
         let fractional = [("cpus", self.cpus), ("mem", self.mem), ("disk", self.disk)];
-        let given = fractional.into_iter().filter_map(|(name, amount)| Some((name, amount?.into())));
-        given.chain(self.gpus.map(|n| ("gpus", n.into())))
+        fractional.into_iter().filter_map(|(name, amount)| Some((name, amount?.into())))
     }
 
     /// Parses the value of `--resources`, and replaces the amounts that have a flag of their own.
     pub fn resources(&self, list: &str) -> Result<Resources, CommandError> {
+        let mut resources = self.resources_but_gpus(list)?;
+        match self.gpus {
+            None | Some(GpuAmount::NONE) => {}
+            Some(whole @ GpuAmount::Whole(_)) => {
+                resources.push(Entry::new(Name::GPUS, ResourceValue::Scalar(whole.at_least())))
+            }
+            Some(GpuAmount::Share(_)) => {
+                return Err(CommandError::Usage(
+                    "only jobs and services can share a GPU; use `mesos submit`".to_owned(),
+                ));
+            }
+        }
+        Ok(resources)
+    }
+
+    /// Like [`resources`](Self::resources), but with `--gpus` the result has no GPUs.
+    pub(crate) fn resources_but_gpus(&self, list: &str) -> Result<Resources, CommandError> {
         let parse = |text: &str| {
             Resources::parse(text, "*").map_err(|error| {
                 CommandError::Usage(format!(
@@ -110,6 +127,7 @@ impl TaskFlags {
             })
         };
         let mut resources = parse(list)?;
+        resources.retain(|entry| self.gpus.is_none() || *entry.name() != Name::GPUS);
         for (name, amount) in self.amounts() {
             resources.retain(|entry| entry.name().as_str() != name);
             resources += &parse(&format!("{name}:{amount}"))?;
@@ -130,6 +148,7 @@ impl TaskFlags {
             mem: self.mem.unwrap_or(old.mem),
             disk: self.disk.unwrap_or(old.disk),
             gpus: self.gpus.unwrap_or(old.gpus),
+            shares_gpu_in_stack: old.shares_gpu_in_stack && self.gpus.is_none(),
         };
         template
             .process

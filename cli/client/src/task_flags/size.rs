@@ -16,17 +16,8 @@ pub(super) fn cpus(text: &str) -> Result<f64, AmountError> {
     non_negative(text).ok_or(AmountError::Cpus)
 }
 
-/// Parses a size into MB. As in Docker and Slurm, units are powers of 1024 and case is ignored.
-pub(super) fn megabytes(text: &str) -> Result<f64, AmountError> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let factor = match unit.to_ascii_lowercase().as_str() {
-        "k" | "kb" | "ki" | "kib" => 1.0 / 1024.0,
-        "" | "m" | "mb" | "mi" | "mib" => 1.0,
-        "g" | "gb" | "gi" | "gib" => 1024.0,
-        "t" | "tb" | "ti" | "tib" => 1024.0 * 1024.0,
-        _ => return Err(AmountError::Size),
-    };
-    non_negative(number).map(|number| number * factor).filter(|it| it.is_finite()).ok_or(AmountError::Size)
+pub(crate) fn megabytes(text: &str) -> Result<f64, AmountError> {
+    mesos_api::byte_size::megabytes(text).ok_or(AmountError::Size)
 }
 
 #[cfg(test)]

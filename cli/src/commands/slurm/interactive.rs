@@ -125,7 +125,9 @@ pub(super) async fn node_failure(Allocation { job, attempt, .. }: &Allocation) -
             continue;
         };
         let mut rows = listing.jobs.iter().flat_map(|it| &it.rows);
-        if rows.any(|row| row.state == State::NodeFail || row.restarts > attempt.restarts) {
+        if rows.any(|row| {
+            row.state == State::NodeFail || row.state == State::Preempted || row.restarts > attempt.restarts
+        }) {
             return NodeFailure(attempt.raw_id);
         }
     }

@@ -43,7 +43,7 @@ pub use parse::{ParseError, parse_list};
 pub use quantities::{Limits, Quantities, amounts};
 pub use ranges::{Range, Ranges, RangesError};
 pub use scalar::{Scalar, ScalarError};
-pub use validate::{ResourceError, validate};
+pub use validate::{ResourceError, require_whole_gpus, validate};
 pub use value::{Set, Value, ValueError};
 pub(crate) use value::{Text, read};
 

@@ -25,7 +25,7 @@ impl Name {
     pub const CPUS: Name = Name(Repr::Cpus);
     /// `disk`, in megabytes.
     pub const DISK: Name = Name(Repr::Disk);
-    /// `gpus`, in whole devices.
+    /// `gpus`, in devices.
     pub const GPUS: Name = Name(Repr::Gpus);
     /// `mem`, in megabytes.
     pub const MEM: Name = Name(Repr::Mem);

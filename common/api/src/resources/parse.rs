@@ -114,6 +114,7 @@ fn parse_json(json: &serde_json::Value, default_role: &str) -> Result<Vec<Entry>
             if resource.reservations.is_empty() && resource.role.is_none() {
                 resource.role = Some(default_role.to_owned());
             }
+            super::require_whole_gpus(&resource)?;
             let entry = Entry::try_from(&resource)?;
             match at_run_time(&entry) {
                 Some(what) => Err(ParseError::AtRunTime { name: resource.name, what }),

@@ -80,7 +80,7 @@ impl Scalar {
         self.0 == 0
     }
 
-    /// Returns true if the amount is an integer, as is required for `gpus`.
+    /// Returns true if the amount is an integer.
     pub const fn is_whole(self) -> bool {
         self.0.is_multiple_of(1000)
     }

@@ -64,7 +64,23 @@ pub enum ResourceError {
 ///
 /// Returns an error that names the resource and the violated rule.
 pub fn validate(resource: &v1::Resource) -> Result<(), ResourceError> {
-    super::Entry::try_from(resource).map(drop)
+    super::Entry::try_from(resource)?;
+    require_whole_gpus(resource)
+}
+
+/// Checks the rule of Apache's API that [shares of a GPU](crate::gpus) are exempt from.
+///
+/// # Errors
+///
+/// [`ResourceError::PartOfGpu`].
+pub fn require_whole_gpus(resource: &v1::Resource) -> Result<(), ResourceError> {
+    let amount = resource.scalar.and_then(|scalar| Scalar::from_f64(scalar.value).ok());
+    match amount {
+        Some(amount) if resource.name == "gpus" && !amount.is_whole() => {
+            Err(ResourceError::PartOfGpu(amount))
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn name(name: &str) -> Result<(), ResourceError> {
@@ -91,9 +107,6 @@ pub(super) fn value(resource: &v1::Resource) -> Result<super::Value, ResourceErr
         (value::Type::Scalar, Some(scalar), None, None) => {
             let amount =
                 Scalar::from_f64(scalar.value).map_err(|error| ResourceError::Scalar(name(), error))?;
-            if resource.name == "gpus" && !amount.is_whole() {
-                return Err(ResourceError::PartOfGpu(amount));
-            }
             Ok(super::Value::Scalar(amount))
         }
         (value::Type::Ranges, None, Some(ranges), None) => {

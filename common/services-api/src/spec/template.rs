@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mesos_api::gpus::GpuAmount;
 use mesos_api::rates::Rates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -99,14 +100,17 @@ pub struct Resources {
     /// Disk space of the sandbox, in MB.
     #[serde(skip_serializing_if = "is_default")]
     pub disk: f64,
-    /// Whole GPUs.
+    /// Whole GPUs, or a share of one. An instance that exceeds its share is killed.
     #[serde(skip_serializing_if = "is_default")]
-    pub gpus: u32,
+    pub gpus: GpuAmount,
+    /// Whether a share is on a GPU that only the services of this stack use. It then reserves the GPU for them, and is no limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shares_gpu_in_stack: bool,
 }
 
 impl Default for Resources {
     fn default() -> Resources {
-        Resources { cpus: 1.0, mem: 128.0, disk: 0.0, gpus: 0 }
+        Resources { cpus: 1.0, mem: 128.0, disk: 0.0, gpus: GpuAmount::NONE, shares_gpu_in_stack: false }
     }
 }
 

@@ -1,8 +1,9 @@
 //! A row of the queue in Slurm's terms, and the filters that select rows.
 
 use mesos_api::Timestamp;
+use mesos_api::gpus::{GpuAmount, GpuShare};
 use mesos_batch_api::{
-    Dependency, Exit, Filter, Gpus, Job, JobRow, Listing, Memory, Reason, State, hostlist,
+    Dependency, Exit, Filter, Gpus, Job, JobRow, Listing, Memory, NodeShare, Reason, State, hostlist,
 };
 
 use crate::layout::{or_null, size, size_in};
@@ -12,13 +13,15 @@ use crate::{Clock, ValueError};
 /// What a job without a memory request reserves for each CPU, in MiB.
 pub(crate) const DEFAULT_MEM_PER_CPU: u64 = 128;
 
-const STATES: [State; 9] = {
+pub(crate) const OUT_OF_MEMORY_CODE: &str = "0:125";
+
+const STATES: [State; 10] = {
     use State::*;
-    [Pending, Running, Completing, Completed, Failed, Cancelled, Timeout, NodeFail, OutOfMemory]
+    [Pending, Running, Completing, Completed, Failed, Cancelled, Timeout, NodeFail, OutOfMemory, Preempted]
 };
 
 /// Slurm's states that no job has here. Filters may still name them.
-const ABSENT_STATES: &str = "BOOT_FAIL BF CONFIGURING CF DEADLINE DL PREEMPTED PR REQUEUED RQ REQUEUE_FED RF REQUEUE_HOLD RH \
+const ABSENT_STATES: &str = "BOOT_FAIL BF CONFIGURING CF DEADLINE DL REQUEUED RQ REQUEUE_FED RF REQUEUE_HOLD RH \
     RESIZING RS RESV_DEL_HOLD RD REVOKED RV SIGNALING SI SPECIAL_EXIT SE STAGE_OUT SO STOPPED ST SUSPENDED S";
 
 /// Returns the long and the short name of a state.
@@ -33,6 +36,7 @@ pub(crate) fn state_names(state: State) -> [&'static str; 2] {
         State::Timeout => ["TIMEOUT", "TO"],
         State::NodeFail => ["NODE_FAIL", "NF"],
         State::OutOfMemory => ["OUT_OF_MEMORY", "OOM"],
+        State::Preempted => ["PREEMPTED", "PR"],
     }
 }
 
@@ -157,7 +161,7 @@ impl<'a> Record<'a> {
         match self.row.state {
             State::Failed if self.row.exit == Exit::default() => "1:0".to_owned(),
             State::Failed => exit_code(&self.row.exit),
-            State::OutOfMemory => "0:125".to_owned(),
+            State::OutOfMemory => OUT_OF_MEMORY_CODE.to_owned(),
             _ => "0:0".to_owned(),
         }
     }
@@ -260,18 +264,33 @@ impl<'a> Record<'a> {
 
     /// The trackable resources: `cpu=2,gres/gpu=1,mem=1G,node=1`.
     pub(crate) fn tres(&self, unit: Option<char>) -> String {
-        let gpus = self.job.spec.request.gpus.as_ref().map(|gpus| match *gpus {
-            Gpus::Total(count) => count.into(),
-            Gpus::PerNode(count) => self.n_nodes().saturating_mul(count.into()),
-            Gpus::PerTask(count) => self.n_tasks().saturating_mul(count.into()),
-        });
-        let gpus = gpus.map(|it| format!("gres/gpu={it},")).unwrap_or_default();
+        let gpus = match self.job.spec.request.gpus {
+            None => String::new(),
+            Some(Gpus::Total(count)) => format!("gres/gpu={count},"),
+            Some(Gpus::PerNode(count)) => {
+                format!("gres/gpu={},", self.n_nodes().saturating_mul(count.into()))
+            }
+            Some(Gpus::PerTask(count)) => {
+                format!("gres/gpu={},", self.n_tasks().saturating_mul(count.into()))
+            }
+            Some(Gpus::Share(share)) => {
+                format!("gres/shard={},", self.n_nodes().saturating_mul(self.shards(share)))
+            }
+        };
         format!("cpu={},{gpus}mem={},node={}", self.n_cpus(), self.total_memory(unit), self.n_nodes())
+    }
+
+    /// Returns the shards on each node, rounded up. For an amount of memory, they are known only once the job has a node.
+    fn shards(&self, share: GpuShare) -> u64 {
+        let fraction =
+            self.row.nodes.first().map_or(GpuAmount::Share(share).at_least().to_f64(), NodeShare::gpus_held);
+        (fraction * Gpus::SHARDS as f64).ceil() as u64
     }
 
     pub(crate) fn tres_per_node(&self) -> String {
         match self.job.spec.request.gpus {
             Some(Gpus::PerNode(count)) => format!("gres:gpu:{count}"),
+            Some(Gpus::Share(share)) => format!("gres:shard:{}", self.shards(share)),
             _ => "N/A".to_owned(),
         }
     }

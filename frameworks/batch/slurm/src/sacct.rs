@@ -5,7 +5,7 @@ use mesos_batch_api::{Listing, Query, State, StepRow, hostlist};
 
 use crate::getopt::{Flag, Syntax, add, set};
 use crate::layout::{UNITS, or, size_in};
-use crate::record::{Record, Selection, exit_code, state_names};
+use crate::record::{OUT_OF_MEMORY_CODE, Record, Selection, exit_code, state_names};
 use crate::step::{Step, StepFilter};
 use crate::table::{Style, Table, name_and_width};
 use crate::time::{cpu_time, duration};
@@ -33,7 +33,7 @@ const FIELDS: &[Field] = &[
     Field("Elapsed", 10, |l| duration(l.elapsed_secs())),
     Field("ElapsedRaw", 10, |l| l.elapsed_secs().to_string()),
     Field("End", 19, |l| l.time(l.ended_at())),
-    Field("ExitCode", 8, |l| l.step.map_or_else(|| l.record.exit_code(), |it| exit_code(&it.exit))),
+    Field("ExitCode", 8, |l| l.exit_code()),
     Field("JobID", -12, |l| l.record.id() + l.suffix),
     Field("JobIDRaw", -12, |l| l.record.row.raw_id.to_string() + l.suffix),
     Field("JobName", 10, |l| l.step.map_or(&l.record.job.spec.name, |it| &it.name).clone()),
@@ -53,6 +53,7 @@ const FIELDS: &[Field] = &[
     Field("Start", 19, |l| l.record.clock.format(l.started_at(), if l.ended_at().is_some() { "None" } else { "Unknown" })),
     Field("State", 10, |l| l.state()),
     Field("Submit", 19, |l| l.time(Some(l.step.map_or(l.record.job.submitted_at, |it| it.started_at)))),
+    Field("SystemComment", 15, |l| l.of_job(|r| r.row.message.clone())),
     Field("Timelimit", 10, |l| l.of_job(|r| r.time_limit(duration))),
     Field("TimelimitRaw", 10, |l| l.of_job(|r| r.time_limit(|secs| secs.div_ceil(60).to_string()))),
     Field("TotalCPU", 10, |l| cpu_time(l.step.map_or(&l.record.row.usage, |it| &it.usage).cpu_ms)),
@@ -296,6 +297,14 @@ impl Line<'_> {
             // Slurm's accounting has no COMPLETING, and submitit would take it for a terminal state.
             (State::Completing, _) => "RUNNING".to_owned(),
             (state, _) => state_names(state)[0].to_owned(),
+        }
+    }
+
+    fn exit_code(&self) -> String {
+        match self.step {
+            None => self.record.exit_code(),
+            Some(step) if step.state == State::OutOfMemory => OUT_OF_MEMORY_CODE.to_owned(),
+            Some(step) => exit_code(&step.exit),
         }
     }
 

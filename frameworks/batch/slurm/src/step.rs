@@ -30,11 +30,16 @@ fn batch_row(record: &Record) -> Option<StepRow> {
     let node = row.nodes.first().filter(|_| record.job.spec.origin != Origin::Interactive)?;
     let mut usage = row.usage.clone();
     usage.cpu_ms = row.steps.iter().fold(usage.cpu_ms, |rest, step| rest.saturating_sub(step.usage.cpu_ms));
+    if !row.steps.is_empty() && usage.peak_script_memory_kib > 0 {
+        usage.peak_memory_kib = usage.peak_script_memory_kib;
+    }
     let state = match (row.state, &row.exit) {
         (State::NodeFail, _)
-        | (State::Failed | State::Cancelled | State::Timeout, Exit { signal: 1.., .. }) => State::Cancelled,
-        (State::Cancelled | State::Timeout, Exit { code: 0, .. }) => State::Completed,
-        (State::Cancelled | State::Timeout, _) => State::Failed,
+        | (State::Failed | State::Cancelled | State::Timeout | State::Preempted, Exit { signal: 1.., .. }) => {
+            State::Cancelled
+        }
+        (State::Cancelled | State::Timeout | State::Preempted, Exit { code: 0, .. }) => State::Completed,
+        (State::Cancelled | State::Timeout | State::Preempted, _) => State::Failed,
         (state, _) => state,
     };
     Some(StepRow {

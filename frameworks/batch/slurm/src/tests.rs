@@ -81,7 +81,8 @@ fn options_end_at_the_program() {
 #[test]
 fn refusals_name_what_is_wrong() {
     for (line, named) in [
-        ("--mpi=pmix", "use mpirun"),
+        ("--gres=gpu:1,shard:2", "not both"),
+        ("--mpi=cray_shasta", "pmix"),
         ("-L x", "--licenses is not supported"),
         ("--gpus-per=1", "ambiguous"),
         ("--mem=1 --mem-per-cpu=1", "mutually exclusive"),

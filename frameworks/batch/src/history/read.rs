@@ -105,7 +105,8 @@ impl History {
 
     /// Returns the attempts that came before the `latest` rows of a job.
     pub fn earlier_attempts(&self, id: JobId, latest: &[JobRow]) -> Vec<JobRow> {
-        let restarted = Vec::from_iter(latest.iter().filter(|row| row.restarts > 0));
+        // A group has the restarts of its last task only.
+        let restarted = Vec::from_iter(latest.iter().filter(|row| row.restarts > 0 || row.group.is_some()));
         let mut indices = IndexSet::from_iter(restarted.iter().filter_map(|row| row.index));
         restarted.iter().flat_map(|row| &row.group).for_each(|group| indices.insert_all(group));
         let has_any = |part: &Part| {

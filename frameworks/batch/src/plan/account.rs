@@ -27,16 +27,17 @@ impl AccountId {
     }
 }
 
-/// The order of one user's jobs.
+/// The order of one user's jobs. The preemptible ones come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
+    pub(super) is_preemptible: bool,
     pub(super) nice: i32,
     pub(super) job: JobId,
 }
 
 impl Ticket {
     pub(super) fn of(job: &Job) -> Ticket {
-        Ticket { nice: job.spec.nice, job: job.id }
+        Ticket { is_preemptible: job.spec.is_preemptible(), nice: job.spec.nice, job: job.id }
     }
 }
 
@@ -61,12 +62,14 @@ pub(super) struct Account {
     pub(super) usage: DecayedUsage,
     /// Has been constant since `usage.at`.
     pub(super) running: Quantities,
+    /// The part of `running` that preemptible jobs hold.
+    pub(super) preemptible: Quantities,
     /// When a job last started that was promoted for its age.
     pub(super) promoted_at: Option<Timestamp>,
     /// Sorted. Unlike a tree, it yields a job's position by binary search, and jobs come and go near its ends.
     pub(super) waiting: VecDeque<Ticket>,
     /// The first job of each class.
-    pub(super) heads: BTreeSet<Ticket>,
+    heads: BTreeSet<Ticket>,
     classes: BTreeMap<String, (Arc<Class>, BTreeSet<Ticket>)>,
 }
 
@@ -117,6 +120,15 @@ impl Account {
             self.classes.remove(&class.key);
         }
         self.waiting.remove(self.n_before(ticket));
+    }
+
+    /// Iterates over the first job of each class that is not preemptible.
+    pub(super) fn firm_heads(&self) -> impl Iterator<Item = Ticket> {
+        self.heads.iter().copied().take_while(|ticket| !ticket.is_preemptible)
+    }
+
+    pub(super) fn preemptible_heads(&self) -> impl Iterator<Item = Ticket> {
+        self.heads.range(Ticket { is_preemptible: true, nice: i32::MIN, job: 0 }..).copied()
     }
 
     pub(super) fn n_before(&self, ticket: Ticket) -> usize {

@@ -1,8 +1,9 @@
 //! Refuses requests that the cluster could never satisfy.
 
 use mesos_api::Timestamp;
+use mesos_api::gpus::GpuShare;
 use mesos_api::resources::{Name, Scalar};
-use mesos_batch_api::{JobSpec, Request};
+use mesos_batch_api::{Gpus, JobSpec, Request};
 
 use super::Planner;
 use super::node::Node;
@@ -44,6 +45,12 @@ pub enum Infeasible {
     ClusterSize { unit: &'static str, requested: u32, largest: u64 },
     #[error("no set of nodes has both the CPUs and the GPUs that the job needs; allow more nodes")]
     Combination,
+    #[error(
+        "no agent can provide {0} of a GPU; a share needs an NVIDIA GPU with that much memory, which its agent has detected itself"
+    )]
+    NoGpuToShare(GpuShare),
+    #[error("a job with whole nodes cannot have a share of a GPU")]
+    ExclusiveShare,
     #[error("the job needs more than your limit of {0}")]
     UserLimit(String),
 }
@@ -84,6 +91,11 @@ impl Planner {
         if shape.divide(parts.clone()).is_some() {
             return Ok(());
         }
+        if let Some(Gpus::Share(share)) = shape.request.gpus
+            && !self.nodes.values().any(|node| shape.can_share_on(node))
+        {
+            return Err(Infeasible::NoGpuToShare(share));
+        }
         let required = || shape.request.required_nodes.iter().cloned();
         if let Some(host) = required().find(|host| !self.nodes.values().any(|it| it.host() == host)) {
             return Err(Infeasible::UnknownNode(host));
@@ -104,6 +116,9 @@ fn validate(request: &Request) -> Result<(), Infeasible> {
         [("nodes", request.nodes), ("tasks", request.tasks), ("tasks per node", request.tasks_per_node)];
     if let Some((what, _)) = counts.into_iter().find(|(_, count)| *count == Some(0)) {
         return Err(Infeasible::Zero(what));
+    }
+    if request.is_exclusive && matches!(request.gpus, Some(Gpus::Share(_))) {
+        return Err(Infeasible::ExclusiveShare);
     }
     let lengths = [
         ("hostnames", request.required_nodes.len() + request.excluded_nodes.len(), HOSTS_MAX),

@@ -101,6 +101,20 @@ impl Planner {
             let described = match obstacle {
                 Obstacle::Nodes => self.describe_nodes(class, now),
                 Obstacle::Quota => (Reason::Quota, self.describe_quota(&shares, &class.account.role)),
+                Obstacle::NothingIdle => match self.describe_nodes(class, now) {
+                    (Reason::Resources, _) => {
+                        (Reason::Resources, "it is preemptible, and too little is idle".to_owned())
+                    }
+                    unavailable => unavailable,
+                },
+                Obstacle::TeamLimit => {
+                    let team = top_level(&class.account.role);
+                    let left = Shares::with_preemptible(self).left_of_limits(self, team);
+                    (
+                        Reason::Quota,
+                        format!("the limit of role {team} also binds preemptible jobs, and leaves {left}"),
+                    )
+                }
                 Obstacle::UserLimit => {
                     let user = &class.account.user;
                     (Reason::Quota, format!("the jobs of {user} may hold at most {}", self.user_limits(user)))
@@ -127,7 +141,10 @@ impl Planner {
 
     /// Returns a warning if quotas would keep a job waiting even if it were the only job.
     pub fn quota_warning(&self, spec: &JobSpec) -> Option<String> {
-        let (shares, shape) = self.has_quotas().then(|| (Shares::new(self), Shape::new(spec)))?;
+        if !self.has_quotas() || spec.is_preemptible() {
+            return None;
+        }
+        let (shares, shape) = (Shares::new(self), Shape::new(spec));
         let (role, nodes) = (&spec.role, self.nodes.values().filter(|it| shape.admits(it)));
         let mut parts = shape.divide(shape.largest_parts(nodes, role))?;
         let fits = shape.shrink_to(&mut parts, &shares.limits(self, top_level(role)), role);

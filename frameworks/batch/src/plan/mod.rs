@@ -4,14 +4,16 @@
 //! gang of workers: a single job has one, and an array has one for each task that runs at the same time. The scheduler
 //! supplies offers and the master's [`Capacity`]. The planner does no I/O and reads no clock.
 //!
-//! `pass.rs` plans on that capacity, and `offers.rs` collects the offers for the plan. `claim.rs` decides
+//! `pass.rs` plans on that capacity, and `offers.rs` collects the offers for the plan. `idle.rs` gives the rest to preemptible jobs.
+//! `claim.rs` decides
 //! what to claim, and `master/src/cluster/offers/claim.rs` keeps other frameworks off the first job's nodes.
 //! `policy.rs` applies the admin's partitions and limits, and `ledger.rs` sums what each user has held, by
 //! day.
 //!
 //! # Invariants
 //!
-//! - A job launches only on offers, so the allocator alone enforces quota and reservations.
+//! - A job that is not preemptible launches only on offers, so the allocator alone enforces its quota and reservations. It is
+//!   planned as if no preemptible job ran, except that it prefers the nodes where it preempts the least.
 //! - The cost of a pass depends on the nodes, the running jobs and the users, but not on the length of the
 //!   queue.
 
@@ -19,6 +21,8 @@ mod account;
 mod check;
 mod claim;
 mod explain;
+mod gpus;
+mod idle;
 mod ledger;
 pub mod model;
 mod node;
@@ -47,14 +51,15 @@ use mesos_api::clock::ClockStep;
 use mesos_api::resources::Name;
 use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{Offer, OfferId};
-use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, Policy, UserUsage};
+use mesos_batch_api::{GpuPart, Job, JobId, NodeRow, NodeShare, Policy, UserUsage};
 use mesos_capacity::RoleCapacity;
 pub use mesos_capacity::{Capacity, CapacityRequest};
 use mesos_host::{Entry, LoadError};
 use node::Node;
 use offers::OfferPool;
-use pass::{Booking, Outlook, Pass};
+use pass::{BookedPart, Booking, Outlook, Pass};
 use slots::Slot;
+pub(crate) use slots::{preemptible_of, shared_gpu_of};
 
 /// The prefix of the store keys. The JSON of an [`AccountId`] is in the value.
 const KEY: &str = "usage/";
@@ -77,7 +82,7 @@ pub struct Placement {
 /// The offered resources for one node of a [`Placement`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grant {
-    /// All grants with the same IDs must be launched by one `ACCEPT`.
+    /// All grants with the same IDs must be launched by one `ACCEPT`. A preemptible job has none.
     pub offer_ids: Vec<OfferId>,
     /// A copy of the first offer, with exactly the granted resources.
     pub offer: Offer,
@@ -181,7 +186,9 @@ impl Planner {
             return;
         }
         let (ticket, account) = (Ticket::of(job), AccountId::of(job));
-        let key = serde_json::to_string(&(&job.spec.request, job.spec.time_limit_secs)).unwrap_or_default();
+        let key =
+            serde_json::to_string(&(&job.spec.request, job.spec.time_limit_secs, ticket.is_preemptible))
+                .unwrap_or_default();
         if let Some(known) = self.demands.get_mut(&job.id)
             && (known.ticket, &known.class.key, &known.class.account) == (ticket, &key, &account)
         {
@@ -232,6 +239,8 @@ impl Planner {
         } else {
             Pass::run(self, now)
         };
+        // A pass may have left idle resources for the next.
+        self.is_stale = starts.iter().filter(|start| start.ticket.is_preemptible).count() >= pass::STARTS_MAX;
         let mut placements = Vec::new();
         for start in starts {
             placements.extend(self.place(&start, &placements));
@@ -278,30 +287,17 @@ impl Planner {
 
     /// Takes a slot's resources from the offers. `earlier` are the other placements of this pass.
     fn place(&mut self, start: &Booking, earlier: &[Placement]) -> Option<Placement> {
-        let job = start.ticket.job;
+        let (job, role) = (start.ticket.job, &start.class.account.role);
         let mut placement = Placement { job, nodes: Vec::new(), grants: Vec::new() };
         let was_first = self.outlook.bookings.first().is_some_and(|it| it.ticket.job == job);
         for part in &start.parts {
-            let grant = self.offers.grant(&part.agent_id, &start.class.account.role, &part.resources)?;
-            let gpus = shape::whole(part.resources.get(&Name::GPUS));
-            let cpus = part.resources.get(&Name::CPUS);
-            let n_whole_cpus = if cpus.thousandths().is_multiple_of(1000) { shape::whole(cpus) } else { 0 };
-            let starting = earlier.iter().flat_map(|it| &it.nodes).filter(|it| it.agent_id == part.agent_id);
-            let running = self.slots_on(&part.agent_id).map(|(_, it)| (&it.cpu_ids, &it.gpu_ids));
-            let (used_cpus, used_gpus): (Vec<_>, Vec<_>) =
-                running.chain(starting.map(|it| (&it.cpu_ids, &it.gpu_ids))).unzip();
-            placement.nodes.push(NodeShare {
-                host: grant.offer.hostname.clone(),
-                agent_id: part.agent_id.clone(),
-                partition: start.partition.clone(),
-                tasks: part.tasks,
-                cpus: cpus.to_f64(),
-                mem_mib: part.resources.get(&Name::MEM).thousandths() / 1000,
-                gpus,
-                gpu_ids: lowest_unused(gpus, used_gpus),
-                cpu_ids: lowest_unused(n_whole_cpus.min(CPU_IDS_MAX), used_cpus),
-                ..NodeShare::default()
-            });
+            let grant = if start.ticket.is_preemptible {
+                self.nodes.get(&part.agent_id)?.grant(role, &part.resources)
+            } else {
+                self.offers.grant(&part.agent_id, role, &part.resources)?
+            };
+            let (host, partition) = (grant.offer.hostname.clone(), start.partition.clone());
+            placement.nodes.push(NodeShare { host, partition, ..self.share_of(part, earlier) });
             placement.grants.push(grant);
             if was_first && let Some(node) = self.nodes.get_mut(&part.agent_id) {
                 node.claim_fulfilled();
@@ -315,6 +311,35 @@ impl Planner {
             _ => _ = self.remove_demand(job),
         }
         Some(placement)
+    }
+
+    /// Numbers the CPUs and GPUs of a part. It may get those of the jobs that give way to it.
+    fn share_of(&self, part: &BookedPart, earlier: &[Placement]) -> NodeShare {
+        let (cpus, gpus) = (part.resources.get(&Name::CPUS), part.resources.get(&Name::GPUS));
+        let n_whole_cpus = if cpus.is_whole() { shape::whole(cpus) } else { 0 };
+        let stays = |slot: &Slot| slot.preemptible.is_none_or(|label| !part.victims.contains(&label.gang));
+        let staying = self.slots_on(&part.agent_id).filter(|(slot, _)| stays(slot));
+        let starting = earlier
+            .iter()
+            .flat_map(|placement| &placement.nodes)
+            .filter(|node| node.agent_id == part.agent_id);
+        let (used_cpus, used_gpus): (Vec<_>, Vec<_>) = staying
+            .map(|(_, held)| (&held.cpu_ids, &held.gpu_ids))
+            .chain(starting.map(|node| (&node.cpu_ids, &node.gpu_ids)))
+            .unzip();
+        let gpu_share =
+            part.shared_gpu.as_ref().map(|gpu| GpuPart { fraction: gpus.to_f64(), gpu_number: gpu.number });
+        NodeShare {
+            agent_id: part.agent_id.clone(),
+            tasks: part.tasks,
+            cpus: cpus.to_f64(),
+            mem_mib: part.resources.get(&Name::MEM).thousandths() / 1000,
+            gpus: if gpu_share.is_some() { 1 } else { shape::whole(gpus) },
+            gpu_share,
+            gpu_ids: lowest_unused(shape::whole(gpus), used_gpus),
+            cpu_ids: lowest_unused(n_whole_cpus.min(CPU_IDS_MAX), used_cpus),
+            ..NodeShare::default()
+        }
     }
 
     fn forget_idle_accounts(&mut self, now: Timestamp) {
@@ -364,11 +389,11 @@ impl Planner {
         std::mem::take(&mut self.wants_revive)
     }
 
-    /// Returns the roles in which jobs wait. Offers to other roles should be suppressed.
+    /// Returns the roles in which jobs wait for offers. Offers to other roles should be suppressed.
     pub fn wanted_roles(&self) -> BTreeSet<&str> {
         self.accounts
             .iter()
-            .filter(|(_, it)| !it.waiting.is_empty())
+            .filter(|(_, account)| account.firm_heads().next().is_some())
             .map(|(id, _)| id.role.as_str())
             .collect()
     }
@@ -395,6 +420,7 @@ impl Planner {
     /// Returns the request to send to the master every second. It claims the nodes of the first waiting job.
     pub fn capacity_request(&self) -> CapacityRequest {
         CapacityRequest {
+            is_from_queue: true,
             claim: self.claimed(),
             claim_role: self.claim_role(),
             offer_caps: self.offers.caps.clone(),
@@ -424,7 +450,8 @@ impl Planner {
 
     /// Returns the agents in the order of their hostnames.
     pub fn nodes(&self) -> Vec<NodeRow> {
-        self.sorted_nodes().into_iter().map(|node| node.row(&self.used_on(node.id()))).collect()
+        let used = |node: &Node| profile::sum(self.slots_on(node.id()).map(|(_, part)| &part.resources));
+        self.sorted_nodes().into_iter().map(|node| node.row(&used(node))).collect()
     }
 
     /// Returns the decayed usage by role and user, without the numbers of jobs.

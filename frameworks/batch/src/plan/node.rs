@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use mesos_api::Timestamp;
-use mesos_api::attributes::{self, AttributesDisplay};
+use mesos_api::attributes::AttributesDisplay;
 use mesos_api::clock::ClockStep;
-use mesos_api::resources::Quantities;
-use mesos_api::v1::domain_info::FaultDomain;
-use mesos_api::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
-use mesos_api::v1::{DomainInfo, Offer};
+use mesos_api::resources::{Entry, Name, Quantities, Resources, Value};
+use mesos_api::v1::Offer;
 use mesos_batch_api::{NodeRow, NodeState, Policy};
-use mesos_capacity::{AgentCapacity, Availability, NEVER, amounts, maintenance_window, quantities};
+use mesos_capacity::{AgentCapacity, Availability, Load, NEVER, amounts, maintenance_window, quantities};
 
+use super::Grant;
 use super::profile::{minimum, sum};
 use super::shape::UNLIMITED_SECS;
 
@@ -38,6 +37,12 @@ pub(super) struct Node {
     pub(super) services: Quantities,
     /// The recent maximum of `services`, and when it was last reached.
     services_peak: (Quantities, Timestamp),
+    /// The GPUs of all other frameworks.
+    pub(super) foreign_gpus: Load,
+    /// See [`AgentCapacity::gpu_mib`].
+    pub(super) gpu_mib: Option<u64>,
+    /// See [`AgentCapacity::is_withheld`].
+    pub(super) is_withheld: bool,
     others: Quantities,
     reserved: BTreeMap<String, Quantities>,
     is_contested: bool,
@@ -67,17 +72,11 @@ impl Node {
     }
 
     pub(super) fn update(&mut self, id: &str, agent: AgentCapacity, is_claimed: bool, now: Timestamp) {
-        let domain = |(region, zone)| FaultDomain {
-            region: RegionInfo { name: region },
-            zone: ZoneInfo { name: zone },
-        };
-        self.description = Offer {
-            agent_id: id.into(),
-            hostname: agent.host,
-            attributes: attributes::parse(&agent.attributes).unwrap_or_default(),
-            domain: agent.domain.map(|it| DomainInfo { fault_domain: Some(domain(it)) }),
-            ..Offer::default()
-        };
+        self.foreign_gpus = agent.occupancy().firm;
+        self.foreign_gpus.resources =
+            [(Name::GPUS, self.foreign_gpus.resources.get(&Name::GPUS))].into_iter().collect();
+        (self.gpu_mib, self.is_withheld) = (agent.gpu_mib, agent.is_withheld);
+        self.description = agent.description(id);
         self.state = match agent.availability {
             Availability::Active => NodeState::Up,
             Availability::Inactive => NodeState::Drain,
@@ -162,6 +161,11 @@ impl Node {
         self.reserved.iter().filter(move |(owner, _)| !is_within(role, owner))
     }
 
+    /// Iterates over what is reserved for `top` and its descendants.
+    pub(super) fn reserved_within(&self, top: &str) -> impl Iterator<Item = &Quantities> {
+        self.reserved.iter().filter(move |(owner, _)| is_within(owner, top)).map(|(_, reserved)| reserved)
+    }
+
     /// Returns the most that `role` could get.
     pub(super) fn usable(&self, role: &str) -> Quantities {
         self.reserved_for_others(role).fold(self.total.clone(), |left, (_, reserved)| left - reserved)
@@ -183,13 +187,21 @@ impl Node {
         self.features().any(|it| it == wanted || it.splitn(2, ':').any(|half| half == wanted))
     }
 
+    /// Returns a grant of `resources` that no offer backs, for a preemptible job.
+    pub(super) fn grant(&self, role: &str, resources: &Quantities) -> Grant {
+        let resources: Resources =
+            resources.iter().map(|(name, amount)| Entry::new(name, Value::Scalar(amount))).collect();
+        let offer = Offer { resources: resources.allocated(role).to_messages(), ..self.description.clone() };
+        Grant { offer_ids: Vec::new(), offer }
+    }
+
     pub(super) fn row(&self, used_by_jobs: &Quantities) -> NodeRow {
         NodeRow {
             host: self.host().to_owned(),
             agent_id: self.id().to_owned(),
             state: self.state,
             total: amounts(&self.total),
-            used: amounts(&sum([used_by_jobs, &self.services, &self.others])),
+            used: amounts(&minimum(sum([used_by_jobs, &self.services, &self.others]), &self.total)),
             features: self.features().collect(),
         }
     }

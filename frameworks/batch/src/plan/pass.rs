@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesos_api::Timestamp;
+use mesos_api::gpus::SharedGpu;
 use mesos_api::resources::{Limits, Quantities};
 use mesos_api::roles::top_level;
 use mesos_batch_api::JobId;
 
 use super::account::{AccountId, Class, Ticket};
+use super::idle::IdlePass;
 use super::node::is_within;
 use super::profile::{Profile, sum};
 use super::shape::{Part, UNLIMITED_SECS};
@@ -23,7 +25,7 @@ use super::{Demand, Planner};
 pub(super) const STARTS_MAX: usize = 256;
 const RESERVATIONS_MAX: usize = 32;
 const RESERVATIONS_PER_CLASS_MAX: usize = 8;
-const CLASSES_PER_ACCOUNT_MAX: usize = 200;
+pub(super) const CLASSES_PER_ACCOUNT_MAX: usize = 200;
 /// A reservation costs time in proportion to nodes plus slots, so large clusters get fewer reservations.
 const RESERVATION_BUDGET: usize = 20_000;
 /// The age at which a job is promoted, and the time between the promotions of one account.
@@ -49,6 +51,9 @@ pub(super) struct BookedPart {
     pub(super) resources: Quantities,
     /// What this and earlier bookings leave of the node.
     pub(super) spare: Quantities,
+    pub(super) shared_gpu: Option<SharedGpu>,
+    /// The preemptible slots that give way, if it starts now.
+    pub(super) victims: Vec<u64>,
 }
 
 /// Why the jobs of a class cannot book nodes.
@@ -58,6 +63,10 @@ pub(super) enum Obstacle {
     UserLimit,
     /// They would not fit even after all jobs have ended.
     Nodes,
+    /// They are preemptible, and too little is idle.
+    NothingIdle,
+    /// They are preemptible, and their team is at its limit.
+    TeamLimit,
 }
 
 /// The result of a pass for the jobs that keep waiting.
@@ -98,9 +107,9 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// Returns the slots that start on the current offers, and the plan for the other jobs.
+    /// Returns the slots that start on the current offers or on what is idle, and the plan for the other jobs.
     pub(super) fn run(planner: &'a Planner, now: Timestamp) -> (Vec<Booking>, Outlook) {
-        let waiting = planner.accounts.iter().filter(|(_, it)| !it.heads.is_empty());
+        let waiting = planner.accounts.iter().filter(|(_, account)| account.firm_heads().next().is_some());
         let mut pass = Pass {
             planner,
             now,
@@ -108,7 +117,7 @@ impl<'a> Pass<'a> {
             shares: Shares::new(planner),
             budgets: BTreeMap::new(),
             cursors: waiting
-                .map(|(id, it)| (id, it.heads.iter().take(CLASSES_PER_ACCOUNT_MAX).copied().collect()))
+                .map(|(id, it)| (id, it.firm_heads().take(CLASSES_PER_ACCOUNT_MAX).collect()))
                 .collect(),
             n_planned: BTreeMap::new(),
             reserved: Vec::new(),
@@ -123,6 +132,8 @@ impl<'a> Pass<'a> {
         pass.promote_old_jobs();
         while pass.n_immediate < STARTS_MAX && pass.plan_next() {}
         pass.outlook.is_truncated = pass.n_immediate >= STARTS_MAX;
+        let on_idle = IdlePass::run(planner, &pass.timeline, &pass.starts, &mut pass.outlook);
+        pass.starts.extend(on_idle);
         (pass.starts, pass.outlook)
     }
 
@@ -223,11 +234,7 @@ impl<'a> Pass<'a> {
                 .zip(&needs)
                 .all(|(part, needs)| self.timeline.lanes[part.index].certain.contains(needs));
         let partition = class.shape.partition_of(&parts);
-        let parts = parts
-            .iter()
-            .zip(needs)
-            .map(|(part, needs)| self.book(class, source, start, part, needs))
-            .collect();
+        let parts = parts.iter().map(|part| self.book(class, source, start, part)).collect();
         let list = if source == Source::Offered { &mut self.starts } else { &mut self.outlook.bookings };
         list.push(Booking {
             ticket: demand.ticket,
@@ -244,11 +251,15 @@ impl<'a> Pass<'a> {
     fn place_now(&self, demand: &Demand) -> Option<(Source, Vec<Part<'a>>)> {
         let (class, timeline) = (&*demand.class, &self.timeline);
         let place = |source| Some((source, timeline.place(class, source, timeline.open.iter().copied())?));
-        let penalty = |it: &(Source, Vec<Part<'_>>)| {
-            it.1.iter().filter(|part| class.shape.strands_gpus(part.node)).count()
+        let penalty = |(_, parts): &(Source, Vec<Part<'_>>)| {
+            let lost_work: u64 =
+                parts.iter().map(|part| timeline.lanes[part.index].lost_work(class, part, self.now)).sum();
+            let wastes_gpus =
+                |part: &&Part<'_>| class.shape.strands_gpus(part.node) || timeline.opens_gpu(class, part);
+            (lost_work, parts.iter().filter(wastes_gpus).count())
         };
         match place(Source::Offered) {
-            Some(offered) if penalty(&offered) == 0 => Some(offered),
+            Some(offered) if penalty(&offered) == (0, 0) => Some(offered),
             offered => offered.into_iter().chain(place(Source::FreeAt(self.now))).min_by_key(penalty),
         }
     }
@@ -314,22 +325,19 @@ impl<'a> Pass<'a> {
                     Budget::Role(top) => is_within(&it.account.role, top),
                     Budget::User(user) => it.account.user == user,
                 });
-            let in_use = slots.map(|it| (it.expected_end(self.now), &it.total)).collect();
+            let firm = slots.filter(|slot| slot.preemptible.is_none());
+            let in_use = firm.map(|it| (it.expected_end(self.now), &it.total)).collect();
             let profile = Profile::new(&limits.iter().collect(), in_use, self.now);
             (limits, profile)
         })
     }
 
-    fn book(
-        &mut self,
-        class: &Class,
-        source: Source,
-        start: Timestamp,
-        part: &Part<'_>,
-        resources: Quantities,
-    ) -> BookedPart {
+    fn book(&mut self, class: &Class, source: Source, start: Timestamp, part: &Part<'_>) -> BookedPart {
         let (lane, period) = (&mut self.timeline.lanes[part.index], class.shape.period(start));
-        lane.take(&period, &resources);
+        let load = lane.load_of(class, part, &period);
+        let victims = if source == Source::Offered { lane.victims(&load, start) } else { Vec::new() };
+        lane.take(&period, &load);
+        let (resources, shared_gpu) = (load.resources, load.shares.into_keys().next());
         match lane.offered.get_mut(class.account.role.as_str()) {
             Some(offered) if source == Source::Offered => *offered -= &resources,
             // A launch would return the rest of the offer, which this job has to hold until it has all its nodes.
@@ -341,6 +349,8 @@ impl<'a> Pass<'a> {
             tasks: part.tasks,
             resources,
             spare: lane.profile.free(&period),
+            shared_gpu,
+            victims,
         }
     }
 }

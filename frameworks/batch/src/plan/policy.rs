@@ -40,13 +40,13 @@ impl Planner {
         limits
     }
 
-    /// Checks that a job alone is within the limit of `user`.
+    /// Checks that a job alone is within the limit of `user`, which does not bind a preemptible job.
     ///
     /// # Errors
     /// [`Infeasible::UserLimit`].
     pub fn check_user_limit(&self, spec: &JobSpec, user: &str) -> Result<(), Infeasible> {
         let limits = self.user_limits(user);
-        if limits.is_empty() {
+        if limits.is_empty() || spec.is_preemptible() {
             return Ok(());
         }
         let shape = Shape::new(spec);

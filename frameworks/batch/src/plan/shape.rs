@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::{Limits, Name, Quantities, Scalar};
-use mesos_batch_api::{Gpus, JobSpec, Memory, Request};
+use mesos_batch_api::{Gpus, JobSpec, Memory, NodeState, Request};
 use mesos_constraints::{Constraint, are_satisfied};
 
 use super::node::Node;
@@ -91,7 +91,28 @@ impl Shape {
     /// Returns whether the job would take CPUs that jobs with GPUs need.
     pub(super) fn strands_gpus(&self, node: &Node) -> bool {
         !node.total.get(&Name::GPUS).is_zero()
-            && !matches!(self.request.gpus, Some(Gpus::Total(1..) | Gpus::PerNode(1..) | Gpus::PerTask(1..)))
+            && !matches!(
+                self.request.gpus,
+                Some(Gpus::Total(1..) | Gpus::PerNode(1..) | Gpus::PerTask(1..) | Gpus::Share(_))
+            )
+    }
+
+    /// Returns the `gpus` that a job with a share takes on `node`, or `None` if the share is not possible there.
+    fn gpus_of_share(&self, node: &Node) -> Option<Scalar> {
+        let Some(Gpus::Share(share)) = self.request.gpus else { return None };
+        // An agent that is down has not told this master about its GPUs.
+        let gpu_mib = node.gpu_mib.or((node.state == NodeState::Down).then_some(u64::MAX));
+        share.of_gpu(gpu_mib?)
+    }
+
+    /// Returns the job's fraction of a GPU of `node`. An amount of memory can also come to a whole GPU, which is not shared.
+    pub(super) fn gpu_share_on(&self, node: &Node) -> Option<Scalar> {
+        self.gpus_of_share(node).filter(|gpus| !gpus.is_whole())
+    }
+
+    /// Returns whether the job needs no share of a GPU, or could have its share on `node`.
+    pub(super) fn can_share_on(&self, node: &Node) -> bool {
+        !matches!(self.request.gpus, Some(Gpus::Share(_))) || self.gpus_of_share(node).is_some()
     }
 
     /// Returns whether the node's name, partitions and attributes suit the job.
@@ -107,6 +128,7 @@ impl Shape {
             features.is_empty() || features.iter().any(|all| all.iter().all(|it| node.has_feature(it)));
         has_partition
             && has_features
+            && self.can_share_on(node)
             && are_satisfied(&self.constraints, &node.description, std::iter::empty(), None)
     }
 
@@ -114,16 +136,18 @@ impl Shape {
     pub(super) fn needs(&self, part: &Part<'_>, role: &str) -> Quantities {
         let all = |name: Name| part.node.usable(role).get(&name).thousandths();
         let mut cpus = self.millicpus_per_task.saturating_mul(part.tasks.into());
-        let mut gpus = 1000_u64.saturating_mul(match self.request.gpus {
-            Some(Gpus::PerNode(n)) => n.into(),
-            Some(Gpus::PerTask(n)) => u64::from(n) * u64::from(part.tasks),
-            Some(Gpus::Total(_)) | None => part.gpus.into(),
-        });
+        let mut gpus = match self.request.gpus {
+            Some(Gpus::PerNode(n)) => 1000 * u64::from(n),
+            Some(Gpus::PerTask(n)) => (1000 * u64::from(n)).saturating_mul(part.tasks.into()),
+            Some(Gpus::Share(_)) => self.gpus_of_share(part.node).unwrap_or_default().thousandths(),
+            Some(Gpus::Total(_)) | None => 1000 * u64::from(part.gpus),
+        };
+        let all_mib = || (all(Name::MEM) / 1000).min(self.memory_max_mib()).max(1);
         let mib = match self.request.memory {
-            Some(Memory::PerNode(0) | Memory::PerCpu(0)) => (all(Name::MEM) / 1000).max(1),
+            Some(Memory::PerNode(0) | Memory::PerCpu(0)) => all_mib(),
             Some(Memory::PerNode(mib)) => mib,
             Some(Memory::PerCpu(mib)) => mib.saturating_mul(cpus).div_ceil(1000),
-            None if self.request.is_exclusive => (all(Name::MEM) / 1000).max(1),
+            None if self.request.is_exclusive => all_mib(),
             None => DEFAULT_MIB_PER_CPU.saturating_mul(cpus).div_ceil(1000).max(DEFAULT_MIB_MIN),
         };
         if self.request.is_exclusive {
@@ -135,6 +159,10 @@ impl Shape {
             needs.set(name, Scalar::from_thousandths(amount));
         }
         needs
+    }
+
+    fn memory_max_mib(&self) -> u64 {
+        self.request.memory_max_mib.unwrap_or(u64::MAX)
     }
 
     /// Returns the smallest part that a node of the job can have.
@@ -151,7 +179,10 @@ impl Shape {
         role: &str,
     ) -> Option<Part<'a>> {
         let smallest = self.smallest_part(index, node);
-        let fits = |tasks| free.contains(&self.needs(&Part { tasks, ..smallest }, role));
+        let fits = |tasks| {
+            let needs = self.needs(&Part { tasks, ..smallest }, role);
+            free.contains(&needs) && needs.get(&Name::MEM) <= Scalar::from_units(self.memory_max_mib())
+        };
         let by_cpus = free.get(&Name::CPUS).thousandths() / self.millicpus_per_task;
         let (low, high) = (smallest.tasks, by_cpus.min(self.node_tasks_max.into()) as u32);
         if high < low || !fits(low) {

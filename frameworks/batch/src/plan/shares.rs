@@ -35,6 +35,7 @@ pub(super) struct Shares {
 }
 
 impl Shares {
+    /// Omits the preemptible jobs, because they give way.
     pub(super) fn new(planner: &Planner) -> Shares {
         let mut shares =
             Shares { total: sum(planner.nodes.values().map(|it| &it.total)), ..Shares::default() };
@@ -42,9 +43,27 @@ impl Shares {
             shares.charge_role(role, &quantities(&capacity.used));
         }
         for (id, account) in planner.accounts.iter().filter(|(_, it)| !it.running.is_empty()) {
-            shares.charge(id, &account.running);
+            shares.charge(id, &(account.running.clone() - &account.preemptible));
         }
         shares
+    }
+
+    pub(super) fn with_preemptible(planner: &Planner) -> Shares {
+        let mut shares = Shares::new(planner);
+        for (id, account) in &planner.accounts {
+            shares.charge(id, &account.preemptible);
+        }
+        shares
+    }
+
+    /// Returns what a top-level role may hold in addition, by its own limits. Like the master, this counts its unused reservations.
+    pub(super) fn left_of_limits(&self, planner: &Planner, top: &str) -> Limits {
+        let limits: Limits = own_limits(planner, top).collect();
+        if limits.is_empty() {
+            return limits;
+        }
+        let reserved = sum(planner.nodes.values().flat_map(|node| node.reserved_within(top)));
+        limits - self.roles.get(top).unwrap_or(&Quantities::new()) - &reserved
     }
 
     pub(super) fn charge(&mut self, account: &AccountId, used: &Quantities) {
@@ -111,10 +130,14 @@ impl Shares {
             .iter()
             .map(|(name, _)| (name, unguaranteed.get(name).max(own_guarantees.get(name))))
             .collect();
-        for (name, limit) in planner.roles.get(top).into_iter().flat_map(|it| &it.limits) {
-            let (name, Ok(limit)) = (Name::from(name), Scalar::from_f64(*limit)) else { continue };
+        for (name, limit) in own_limits(planner, top) {
             limits.set(name.clone(), limits.get(&name).map_or(limit, |it| it.min(limit)));
         }
         limits - &used
     }
+}
+
+fn own_limits(planner: &Planner, top: &str) -> impl Iterator<Item = (Name, Scalar)> {
+    let limits = planner.roles.get(top).into_iter().flat_map(|role| &role.limits);
+    limits.filter_map(|(name, limit)| Some((Name::from(name), Scalar::from_f64(*limit).ok()?)))
 }

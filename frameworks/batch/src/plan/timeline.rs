@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use mesos_api::Timestamp;
+use mesos_api::gpus::{SharedGpu, Sharers};
 use mesos_api::resources::{Name, Quantities, Scalar};
 use mesos_batch_api::NodeState;
-use mesos_capacity::NEVER;
+use mesos_capacity::{Load, NEVER, Occupancy, PreemptibleTask};
 
 use super::account::Class;
+use super::gpus::GpuHolders;
 use super::node::{Node, is_within};
 use super::profile::{Profile, minimum, sum};
 use super::shape::Part;
@@ -30,6 +32,11 @@ pub(super) struct Lane<'a> {
     /// On a node with GPUs, what the jobs without GPUs may hold together, and what they leave of it. The amount does not depend on
     /// which GPUs are idle, or a job that ends early could delay a reservation.
     without_gpus: Option<(Quantities, Profile)>,
+    gpus: GpuHolders,
+    /// They are in no profile, because they give way.
+    preemptible: Vec<PreemptibleTask>,
+    /// The results of [`Lane::lost_work`] since the last booking.
+    lost_work: RefCell<BTreeMap<(*const Class, u32), u64>>,
 }
 
 /// The future of the nodes that are up, in the order of their hostnames.
@@ -56,7 +63,8 @@ fn has_gpus(resources: &Quantities) -> bool {
 
 impl<'a> Lane<'a> {
     fn new(planner: &'a Planner, node: &'a Node, now: Timestamp) -> Lane<'a> {
-        let slots: Vec<_> = planner.slots_on(node.id()).map(|(slot, part)| (slot, &part.resources)).collect();
+        let slots: Vec<_> =
+            planner.firm_slots_on(node.id()).map(|(slot, part)| (slot, &part.resources)).collect();
         let offered = planner.offers.quantities(node.id());
         let held = sum(offered.values().chain(slots.iter().map(|it| it.1)));
         let (permanent, transient) = node.foreign_usage(&held, now);
@@ -76,10 +84,71 @@ impl<'a> Lane<'a> {
             let profile = Profile::new(&limit, in_use.collect(), now);
             (limit, profile)
         });
-        Lane { node, profile, offered, certain, slots, without_gpus }
+        let mut gpus = GpuHolders::default();
+        if has_gpus(&node.total) {
+            gpus.add(now..NEVER, &node.foreign_gpus);
+            for (slot, part) in planner.firm_slots_on(node.id()) {
+                gpus.add(now..slot.expected_end(now), &part.load());
+            }
+        }
+        let preemptible = planner.preemptible_on(node, now);
+        Lane {
+            node,
+            profile,
+            offered,
+            certain,
+            slots,
+            without_gpus,
+            gpus,
+            preemptible,
+            lost_work: RefCell::default(),
+        }
     }
 
-    pub(super) fn take(&mut self, period: &Range<Timestamp>, resources: &Quantities) {
+    /// Returns who holds what of the node now, with the jobs that are about to start.
+    pub(super) fn occupancy(&self, now: Timestamp) -> Occupancy {
+        let total = self.node.total.clone();
+        let resources = total.clone() - &self.profile.free(&(now..now));
+        let firm = Load { resources, shares: self.gpus.peak(&(now..now)).shares };
+        Occupancy { total, firm, preemptible: self.preemptible.clone() }
+    }
+
+    /// Returns the GPU on which a job has its share throughout `period`.
+    fn gpu_for(&self, role: &str, share: Scalar, period: &Range<Timestamp>) -> Option<SharedGpu> {
+        let (total, preemptible) = (self.node.total.clone(), self.preemptible.clone());
+        Occupancy { total, firm: self.gpus.peak(period), preemptible }
+            .gpu_for_firm(&Sharers::team_of(role), share)
+    }
+
+    /// Returns what a part would hold during `period`.
+    pub(super) fn load_of(&self, class: &Class, part: &Part<'_>, period: &Range<Timestamp>) -> Load {
+        let role = &class.account.role;
+        let shared_gpu =
+            class.shape.gpu_share_on(self.node).and_then(|share| self.gpu_for(role, share, period));
+        Load::of_task(class.shape.needs(part, role), shared_gpu)
+    }
+
+    /// Returns the work that preemptible jobs lose if a part starts here now.
+    pub(super) fn lost_work(&self, class: &Class, part: &Part<'_>, now: Timestamp) -> u64 {
+        if self.preemptible.is_empty() {
+            return 0;
+        }
+        let compute = || self.occupancy(now).lost_work(&self.load_of(class, part, &class.shape.period(now)));
+        *self.lost_work.borrow_mut().entry((class, part.tasks)).or_insert_with(compute)
+    }
+
+    /// Returns the slots that the master will preempt if `load` starts here now.
+    pub(super) fn victims(&self, load: &Load, now: Timestamp) -> Vec<u64> {
+        if self.preemptible.is_empty() {
+            return Vec::new();
+        }
+        self.occupancy(now).victims(load).into_iter().map(|index| self.preemptible[index].gang).collect()
+    }
+
+    pub(super) fn take(&mut self, period: &Range<Timestamp>, load: &Load) {
+        let resources = &load.resources;
+        self.gpus.add(period.clone(), load);
+        self.lost_work.get_mut().clear();
         self.profile.take(period, resources);
         if let Some((_, profile)) = self.without_gpus.as_mut().filter(|_| !has_gpus(resources)) {
             profile.take(period, resources);
@@ -91,7 +160,7 @@ impl<'a> Lane<'a> {
     }
 
     /// Returns the unused resources that are reserved for other roles.
-    fn off_limits(&self, role: &str, time: Timestamp, now: Timestamp) -> Quantities {
+    pub(super) fn off_limits(&self, role: &str, time: Timestamp, now: Timestamp) -> Quantities {
         self.node.reserved_for_others(role).fold(Quantities::new(), |all, (owner, reserved)| {
             let users = self
                 .slots
@@ -120,6 +189,12 @@ impl<'a> Timeline<'a> {
             return None;
         }
         let mut free = lane.profile.free(&shape.period(start));
+        if let Some(share) = shape.gpu_share_on(lane.node) {
+            lane.gpu_for(role, share, &shape.period(start))?;
+        } else if lane.gpus.has_shares() {
+            let unused = lane.gpus.peak(&shape.period(start)).unused_gpus(&lane.node.total);
+            free.set(Name::GPUS, free.get(&Name::GPUS).min(unused));
+        }
         if let Some((limit, profile)) = lane.without_gpus.as_ref().filter(|_| shape.strands_gpus(lane.node)) {
             let left = profile.free(&shape.period(start));
             // A job that could otherwise never run exceeds the limit, but only while no other job counts against it.
@@ -150,7 +225,7 @@ impl<'a> Timeline<'a> {
         })
     }
 
-    /// Places a job on some of `lanes` by best fit, which keeps other nodes free for large jobs.
+    /// Places a job on some of `lanes` where it preempts the least, and then by best fit, which keeps other nodes free for large jobs.
     pub(super) fn place(
         &self,
         class: &Class,
@@ -165,9 +240,23 @@ impl<'a> Timeline<'a> {
             // emptying, or other frameworks would refill them forever.
             let is_new = !self.planner.claim.is_contested(part.node.id());
             let waste = is_later.then(|| (is_new, self.lanes[part.index].idle_cpus(self.now)));
-            (class.shape.strands_gpus(part.node), waste, free.get(&Name::CPUS))
+            let lost_work =
+                if is_later { 0 } else { self.lanes[part.index].lost_work(class, part, self.now) };
+            // A share joins a GPU that is in use, so that whole GPUs stay free.
+            let opens_gpu = self.opens_gpu(class, part);
+            (lost_work, class.shape.strands_gpus(part.node), opens_gpu, waste, free.get(&Name::CPUS))
         });
         class.shape.divide(candidates.into_iter().map(|(part, _)| part).collect())
+    }
+
+    /// Returns whether a part that starts now would be the first on its shared GPU.
+    pub(super) fn opens_gpu(&self, class: &Class, part: &Part<'_>) -> bool {
+        let (lane, period) = (&self.lanes[part.index], class.shape.period(self.now));
+        if class.shape.gpu_share_on(lane.node).is_none() {
+            return false;
+        }
+        let in_use = lane.gpus.peak(&period).shares;
+        lane.load_of(class, part, &period).shares.keys().any(|gpu| !in_use.contains_key(gpu))
     }
 
     /// Returns the earliest time at which a job fits, and its parts.

@@ -11,6 +11,7 @@ use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Outcome, Report, check_version};
 use mesos_batch_api::{Exit, IndexSet, JobId, JobRow, Shipment, State, Usage};
 
+use super::preemption::was_cut_short;
 use super::record::Record;
 use super::slot::{Slot, SlotId, Stop};
 use super::tasks::one;
@@ -79,6 +80,9 @@ impl Queue {
             }
             return;
         };
+        if status.reason() == Reason::ContainerPreempted {
+            self.preempt(id, status, now);
+        }
         if is_alive {
             return;
         }
@@ -237,6 +241,8 @@ impl Queue {
         };
         let failure = match status.state() {
             TaskState::TaskError => LaunchFailure::Invalid,
+            // Its GPU has broken, which is no fault of the job.
+            TaskState::TaskFailed if status.reason() == Reason::ResourcesUnknown => LaunchFailure::Transient,
             TaskState::TaskFailed => LaunchFailure::Failed,
             // The agent drops a task whose user it does not have.
             TaskState::TaskDropped if status.reason() == Reason::ExecutorTerminated => LaunchFailure::Failed,
@@ -483,7 +489,11 @@ fn take_attempt(
     let outcomes = slot.workers.iter_mut().map(|it| it.outcomes.remove(&sequence).unwrap_or_default());
     let outcomes = Vec::from_iter(outcomes);
     let missing = shipment.and_then(|it| missing_output(&it.outputs, &outcomes));
+    let is_preempted = stop == Some(Stop::Preempted) && was_cut_short(&outcomes);
     let mut outcome = merge(outcomes, stop, shipment.is_some());
+    if is_preempted || outcome.state == State::Preempted {
+        (outcome.state, outcome.message) = (State::Preempted, slot.preempted_for.clone());
+    }
     if let Some(path) = missing
         && outcome.state == State::Completed
     {
@@ -589,6 +599,7 @@ fn grant_restart(
     match (stop, state) {
         (Some(Stop::Requeued), _) => true,
         (Some(Stop::Cancelled(_)), _) | (_, State::Completed | State::Cancelled) => false,
+        (_, State::Preempted) => !job.spec.no_requeue,
         (_, State::NodeFail) if job.spec.no_requeue => false,
         (_, State::NodeFail) if !has_crashed || tasks.crashes.get(index) < CRASHES_MAX => true,
         _ if tasks.failures.get(index) >= job.spec.retries => false,

@@ -20,6 +20,7 @@ mod dependencies;
 mod error;
 mod lost;
 mod policy;
+mod preemption;
 mod programs;
 mod query;
 mod record;
@@ -41,6 +42,7 @@ use std::time::Duration;
 
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
+use mesos_api::preemptible::Preemptible;
 pub use mesos_batch_api::protocol::WORKER_PREFIX;
 use mesos_batch_api::protocol::{Launch, ToWorker};
 use mesos_batch_api::{IndexSet, Job, JobId, LostWorker, Program};
@@ -78,7 +80,7 @@ pub struct Caller<'a> {
 #[allow(missing_docs)] // Each variant describes its fields.
 pub enum Effect {
     /// Launches a task on each node of the placement. The caller sets [`Launch::node_index`].
-    Launch { placement: Placement, launch: Box<Launch> },
+    Launch { placement: Placement, launch: Box<Launch>, preemptible: Option<Preemptible> },
     /// Sends a framework message to a worker.
     Send { task_id: String, agent_id: String, message: Box<ToWorker> },
     /// Kills a task.

@@ -33,6 +33,7 @@ impl Queue {
                 validate::time_limit(
                     update.default_time_secs.max(update.max_time_secs).filter(|it| *it > 0),
                 )?;
+                validate::memory(update.default_mem_per_cpu_mib.max(update.max_mem_mib).unwrap_or(0))?;
             }
             PolicyChange::RemovePartition(name) => {
                 old.partition(name)?;
@@ -78,6 +79,7 @@ impl Queue {
         if let Some(partitions) = update.partitions {
             spec.request.partitions = partitions;
             policy.apply_defaults(&mut spec)?;
+            policy.enforce_memory(&mut spec)?;
         }
         spec.time_limit_secs = update.time_limit_secs.or(spec.time_limit_secs).filter(|secs| *secs > 0);
         validate::settings(&spec)?;
@@ -94,6 +96,7 @@ impl Queue {
         }
         if spec.request != old.request {
             self.planner.check(&spec)?;
+            self.planner.check_user_limit(&spec, record.job.owner.name())?;
         }
         Ok(spec)
     }

@@ -9,7 +9,7 @@ use super::record::Record;
 use super::slot::{KILL_AFTER_SECS, PREFETCH_MS, Slot, SlotId, Stop, Worker};
 use super::tasks::one;
 use super::{Effect, Queue, WORKER_PREFIX};
-use crate::plan::Placement;
+use crate::plan::{Placement, preemptible_of};
 
 /// A worker gets no further array tasks after this time, so that the allocator can give its resources to others.
 const REUSE_SECS: u64 = 10;
@@ -202,8 +202,9 @@ impl Queue {
         let Some(slot) = self.open_slot(job.id, &mut placement.nodes, now) else { return };
         let nodes = slot.nodes();
         let cluster_name = self.cluster_name.clone();
+        let preemptible = preemptible_of(self.counters.slot, &job, &nodes, now);
         let launch = Launch { job, program, cluster_name, nodes, ..Launch::default() };
-        self.effects.push(Effect::Launch { placement, launch: Box::new(launch) });
+        self.effects.push(Effect::Launch { placement, launch: Box::new(launch), preemptible });
     }
 
     /// Assigns a job's next task to a new slot, and sets the task IDs of `nodes`.
@@ -221,6 +222,7 @@ impl Queue {
             workers: nodes.iter().map(|node| Worker { node: node.clone(), ..Worker::default() }).collect(),
             launched_at: now,
             busy_since: now,
+            grace_secs: spec.grace_secs.unwrap_or(0),
             is_reusable: spec.array.is_some() && nodes.len() == 1,
             ..Slot::default()
         };

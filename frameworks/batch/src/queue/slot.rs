@@ -35,6 +35,7 @@ pub(super) enum Stop {
     Finished,
     /// The attempt has failed on the node with this index.
     NodeFail(usize),
+    Preempted,
     Requeued,
     /// By the user with this UID.
     Cancelled(Option<u32>),
@@ -46,6 +47,7 @@ impl Stop {
             Stop::Recalled => None,
             Stop::Finished => Some(Termination::Finished),
             Stop::NodeFail(_) => Some(Termination::NodeFail),
+            Stop::Preempted => Some(Termination::Preempted),
             Stop::Requeued => Some(Termination::Requeued),
             Stop::Cancelled(_) => Some(Termination::Cancelled),
         }
@@ -116,6 +118,12 @@ pub(super) struct Slot {
     /// Whether a worker failed on a healthy agent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) has_crashed: bool,
+    /// The job's grace period, if it is preemptible.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) grace_secs: u64,
+    /// For the job's user, once the slot is preempted: a text such as `preempted for job 12`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) preempted_for: String,
     /// Whether the slot has left its job, and only waits for its workers to exit.
     #[serde(skip)]
     pub(super) is_retired: bool,
@@ -232,7 +240,7 @@ impl Slot {
         if self.stops.values().all(|stop| *stop <= Stop::Finished) {
             return;
         }
-        self.kill_at.get_or_insert(now.after_secs(KILL_AFTER_SECS));
+        self.kill_at.get_or_insert(now.after_secs(KILL_AFTER_SECS + self.grace_secs));
     }
 
     pub(super) fn is_terminating(&self) -> bool {

@@ -66,6 +66,7 @@ impl Queue {
         }
         self.planner.policy().apply_defaults(&mut spec)?;
         self.planner.policy().enforce_time_limit(&mut spec)?;
+        self.planner.policy().enforce_memory(&mut spec)?;
         self.planner.check(&spec)?;
         self.planner.check_user_limit(&spec, owner.name())?;
         if program.command == Command::Allocation {

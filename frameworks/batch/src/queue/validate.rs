@@ -132,6 +132,10 @@ pub(super) fn time_limit(secs: Option<u64>) -> Result<(), InvalidRequest> {
     within("the time limit in seconds", secs.unwrap_or(1) as f64, 1.0, TIME_LIMIT_MAX_SECS as f64)
 }
 
+pub(super) fn memory(mib: u64) -> Result<(), InvalidRequest> {
+    within("the memory in MiB", mib as f64, 0.0, AMOUNT_MAX)
+}
+
 /// Keeps the planner's arithmetic in range. The planner checks the rest.
 fn request(request: &Request) -> Result<(), InvalidRequest> {
     let nodes = request.nodes.unwrap_or(1);
@@ -141,7 +145,7 @@ fn request(request: &Request) -> Result<(), InvalidRequest> {
     within("the number of tasks per node", request.tasks_per_node.unwrap_or(1), 1.0, COUNT_MAX)?;
     within("the number of CPUs per task", request.cpus_per_task.unwrap_or(1.0), 0.001, COUNT_MAX)?;
     if let Some(Memory::PerNode(mib) | Memory::PerCpu(mib)) = request.memory {
-        within("the memory in MiB", mib as f64, 0.0, AMOUNT_MAX)?;
+        memory(mib)?;
     }
     if let Some(Gpus::Total(n) | Gpus::PerNode(n) | Gpus::PerTask(n)) = request.gpus {
         within("the number of GPUs", n, 0.0, COUNT_MAX)?;

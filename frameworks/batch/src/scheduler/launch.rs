@@ -4,8 +4,10 @@ use std::path::Path;
 
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
 use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_ID_LABEL};
+use mesos_api::preemptible::Preemptible;
 use mesos_api::process_options::{JobProfile, ProcessOptions, Security};
 use mesos_api::resources::Resources;
+use mesos_api::v1::resource::RevocableInfo;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo, Volume,
@@ -16,14 +18,27 @@ use mesos_batch_api::Program;
 use mesos_batch_api::protocol::Launch;
 use mesos_driver::OfferRemainder;
 
+use crate::plan::shared_gpu_of;
+
 /// An executor needs some resource to have a role. It gets no CPUs, so that the next job need not wait for it to exit.
 const EXECUTOR_RESOURCES: &str = "mem:1";
 
 /// Returns the task of the worker `launch.node_index`, with all resources of `share`. Its executor has the same ID.
-pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
+pub(super) fn worker(launch: &Launch, share: &Offer, preemptible: Option<Preemptible>) -> TaskInfo {
     let (job, id) = (&launch.job, launch.nodes[launch.node_index].task_id.as_str());
     let mut remainder = OfferRemainder::new(share);
     let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").ok().and_then(|it| remainder.take(&it));
+    let messages = |resources: &Resources| {
+        if preemptible.is_none() {
+            return resources.to_messages();
+        }
+        // No offer tells the master their role.
+        let mut messages = resources.clone().allocated(job.spec.role.as_str()).to_messages();
+        for message in &mut messages {
+            message.revocable = Some(RevocableInfo::default());
+        }
+        messages
+    };
     let label = |key: &str, value: String| Label { key: key.to_owned(), value: Some(value) };
     let mut labels =
         vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
@@ -49,18 +64,20 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         name: Some(job.spec.name.clone()),
         command: Some(command),
         container,
-        resources: of_executor.unwrap_or_default().to_messages(),
+        resources: messages(&of_executor.unwrap_or_default()),
         ..ExecutorInfo::default()
     };
     labels.extend(job.spec.at_most_once.then(mesos_api::lease::label));
     labels.push(mesos_api::usage::Group::QUEUE_ROLE.label(&job.spec.role));
+    labels.extend(preemptible.map(|preemptible| preemptible.label()));
+    labels.extend(shared_gpu_of(job, &launch.nodes[launch.node_index]).map(|gpu| gpu.label()));
     let unlimited =
         job.spec.request.memory.is_none().then(|| ("mem".to_owned(), Scalar { value: f64::INFINITY }));
     TaskInfo {
         name: job.spec.name.clone(),
         task_id: id.into(),
         agent_id: share.agent_id.clone(),
-        resources: remainder.resources().to_messages(),
+        resources: messages(remainder.resources()),
         limits: unlimited.into_iter().collect(),
         executor: Some(executor),
         labels: Some(Labels { labels }),

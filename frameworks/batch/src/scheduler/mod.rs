@@ -320,16 +320,17 @@ impl JobScheduler {
         let (mut launches, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for effect in self.queue.take_effects() {
             match effect {
-                queue::Effect::Launch { placement, mut launch } => {
+                queue::Effect::Launch { placement, mut launch, preemptible } => {
                     launch.access = self.queue_access();
                     launch.nonce = nonce();
                     launch.takes_batches = true;
                     for (index, grant) in placement.grants.into_iter().enumerate() {
                         launch.node_index = index;
-                        launches
-                            .entry(grant.offer_ids)
-                            .or_default()
-                            .push(launch::worker(&launch, &grant.offer));
+                        launches.entry(grant.offer_ids).or_default().push(launch::worker(
+                            &launch,
+                            &grant.offer,
+                            preemptible,
+                        ));
                     }
                 }
                 queue::Effect::Send { task_id, agent_id, message } => {

@@ -18,6 +18,24 @@ fn set_of(cpus: &[usize]) -> Option<CpuSet> {
     cpus.iter().try_for_each(|cpu| set.set(*cpu)).ok().filter(|()| !cpus.is_empty()).map(|()| set)
 }
 
+/// Returns the variables in which Slurm tells a rank that it is bound to `cpus`, or else to those of this thread.
+pub(crate) fn variables(cpus: Option<&CpuSet>) -> [(String, String); 4] {
+    let ids = match cpus {
+        Some(set) => (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true)).collect(),
+        None => own_cpus(),
+    };
+    let digit = |place: usize| ids.iter().filter(|id| **id / 4 == place).map(|id| 1 << (id % 4)).sum::<u8>();
+    let places = (0..=ids.last().map_or(0, |highest| highest / 4)).rev();
+    let mask = places.fold("0x".to_owned(), |mask, place| format!("{mask}{:X}", digit(place)));
+    [
+        ("", format!("quiet,mask_cpu:{mask}")),
+        ("_LIST", mask),
+        ("_TYPE", "mask_cpu:".to_owned()),
+        ("_VERBOSE", "quiet".to_owned()),
+    ]
+    .map(|(suffix, value)| (format!("SLURM_CPU_BIND{suffix}"), value))
+}
+
 /// Async-signal-safe.
 pub(crate) fn bind(cpus: &CpuSet) -> nix::Result<()> {
     sched_setaffinity(THIS_THREAD, cpus)

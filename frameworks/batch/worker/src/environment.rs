@@ -47,7 +47,10 @@ const DRIVER_VARIABLES: [&str; 14] = [
 pub(crate) fn of_container() -> Environment {
     let all =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    all.filter(|(name, _)| !DRIVER_VARIABLES.contains(&name.as_str())).collect()
+    all.filter(|(name, _)| {
+        !DRIVER_VARIABLES.contains(&name.as_str()) && !crate::pmix_settings::is_pmix_setting(name)
+    })
+    .collect()
 }
 
 /// Returns the variables with which commands reach the queue. Writes the CA certificate to the sandbox.

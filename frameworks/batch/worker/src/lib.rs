@@ -31,12 +31,14 @@ mod logs;
 mod oom;
 mod output;
 mod output_file;
+mod pmix_settings;
 mod processes;
 mod program;
 mod runner;
 mod scratch;
 mod spawn;
 pub mod steps;
+mod task_pid;
 mod watchdog;
 mod workspace;
 
@@ -64,6 +66,8 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<(), Box<dyn Error>> {
     processes::become_reaper()?;
+    // SAFETY: no thread has been started yet.
+    unsafe { pmix_settings::configure_pmix() };
     // This program's allocator has disabled transparent huge pages, which the job would inherit.
     nix::sys::prctl::set_thp_disable(false)?;
     ExecutorDriver::run_on_this_thread(

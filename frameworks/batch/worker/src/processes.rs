@@ -113,8 +113,13 @@ fn wait4() -> nix::Result<Option<(Pid, Exit, Usage)>> {
     let exit = Exit { code: status.code().unwrap_or(0), signal: status.signal().unwrap_or(0) };
     let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
     let cpu_ms = (micros(used.ru_utime) + micros(used.ru_stime)) / 1000;
-    Ok((pid != 0)
-        .then(|| (Pid::from_raw(pid), exit, Usage { cpu_ms, peak_memory_kib: own_peak_kib(used.ru_maxrss) })))
+    Ok((pid != 0).then(|| {
+        (
+            Pid::from_raw(pid),
+            exit,
+            Usage { cpu_ms, peak_memory_kib: own_peak_kib(used.ru_maxrss), ..Usage::default() },
+        )
+    }))
 }
 
 /// Returns a child's `ru_maxrss`, or 0 if that may be the worker's size: Linux includes the time before execve(2).
@@ -130,18 +135,39 @@ pub(crate) fn descendants() -> Vec<Pid> {
         .collect()
 }
 
-/// Returns the CPU time and the sum of the resident set sizes of the live processes, by step. `ru_maxrss` has only the largest process.
-pub(crate) fn sample() -> BTreeMap<Option<u32>, Usage> {
+/// What the live processes use.
+#[derive(Default)]
+pub(crate) struct Sample {
+    pub(crate) total: Usage,
+    /// By step. The memory is the sum over the processes of its largest rank, as in Slurm's `MaxRSS`.
+    pub(crate) steps: BTreeMap<u32, Usage>,
+}
+
+/// Measures the CPU time and the resident set sizes. `ru_maxrss` has only the largest process.
+pub(crate) fn sample() -> Sample {
     let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096) as u64;
-    let mut by_step = BTreeMap::<_, Usage>::new();
-    for (pid, stat) in
-        descendants().into_iter().filter_map(|pid| Some((pid, Stat::of(pid.as_raw().cast_unsigned())?)))
-    {
-        let usage = by_step.entry(step_of(pid)).or_default();
-        usage.cpu_ms += ((stat.user_ticks + stat.system_ticks) as f64 * 1000.0 / ticks_per_second()) as u64;
-        usage.peak_memory_kib += stat.resident_pages * page_bytes / 1024;
+    let mut sample = Sample::default();
+    // Each rank leads a session.
+    let mut kib_by_session = BTreeMap::<u32, u64>::new();
+    for pid in descendants() {
+        let Some(stat) = Stat::of(pid.as_raw().cast_unsigned()) else { continue };
+        let cpu_ms = ((stat.user_ticks + stat.system_ticks) as f64 * 1000.0 / ticks_per_second()) as u64;
+        let kib = stat.resident_pages * page_bytes / 1024;
+        sample.total.cpu_ms += cpu_ms;
+        sample.total.peak_memory_kib += kib;
+        let Some(step) = step_of(pid) else {
+            sample.total.peak_script_memory_kib += kib;
+            continue;
+        };
+        let of_rank = kib_by_session.entry(stat.session).or_default();
+        *of_rank += kib;
+        sample.steps.entry(step).or_default().add_node(&Usage {
+            cpu_ms,
+            peak_memory_kib: *of_rank,
+            ..Usage::default()
+        });
     }
-    by_step
+    sample
 }
 
 fn stop_all() -> BTreeSet<u32> {

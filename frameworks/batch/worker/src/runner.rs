@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     events: Deferred<Event>,
     /// Whether an [`Event::Changed`] has been sent since the last report.
     is_report_requested: AtomicBool,
+    /// Whether a rank has started since the runner last looked.
+    has_new_ranks: AtomicBool,
     /// For the step server. The runner owns it.
     workspace: OnceLock<Weak<Mutex<Workspace>>>,
 }
@@ -103,7 +105,12 @@ impl Shared {
 
 impl steps::Host for Shared {
     fn spawn(&self, command: &mut std::process::Command, on_exit: OnExit) -> io::Result<Pid> {
+        self.has_new_ranks.store(true, Ordering::Relaxed);
         self.children.spawn_rank(command, on_exit)
+    }
+
+    fn peak_memory_kib(&self, step: u32) -> u64 {
+        self.attempts.lock().peak_memory_kib(step)
     }
 
     fn exchange_files(&self, direction: steps::Direction) -> Result<(), ShipError> {
@@ -133,6 +140,7 @@ pub(crate) fn start(launch: Launch, ip: IpAddr, events: Deferred<Event>) -> Resu
             .map_err(WorkerError::system("create an eventfd"))?,
         events,
         is_report_requested: AtomicBool::new(false),
+        has_new_ranks: AtomicBool::new(false),
         workspace: OnceLock::new(),
     });
     let handle = shared.clone();
@@ -363,7 +371,7 @@ impl Runner {
 
     /// Returns when the attempt has ended, and all its processes are reaped.
     fn supervise(&self, attempt: &Attempt, execution: &mut Execution, save_error: &OnceLock<ShipError>) {
-        let (started, mut unreported) = (now(), Some(save_error));
+        let (mut started, mut unreported) = (now(), Some(save_error));
         let mut sample_at = started + SAMPLE_INTERVAL_MIN;
         loop {
             self.shared.wait(execution.streams.pipes());
@@ -382,6 +390,11 @@ impl Runner {
             if let Some(error) = unreported.take_if(|it| it.get().is_some()).and_then(OnceLock::get) {
                 execution.streams.write_notice(&format!("cannot save the job's outputs: {error}"));
             }
+            // A late step is sampled as often as an early one.
+            if self.shared.has_new_ranks.swap(false, Ordering::Relaxed) {
+                (started, sample_at) =
+                    (now.saturating_sub(SAMPLE_INTERVAL_MIN), sample_at.min(now + SAMPLE_INTERVAL_MIN));
+            }
             if now >= sample_at {
                 sample_at = now + SAMPLE_INTERVAL_MAX.min(now - started);
                 self.sample(&mut execution.usage);
@@ -392,13 +405,9 @@ impl Runner {
     /// `reaped` has the CPU time of the processes that have exited, and the peak memory so far.
     fn sample(&self, reaped: &mut Usage) {
         let live = processes::sample();
-        reaped.peak_memory_kib = reaped.peak_memory_kib.max(live.values().map(|it| it.peak_memory_kib).sum());
-        let total = Usage {
-            cpu_ms: reaped.cpu_ms + live.values().map(|it| it.cpu_ms).sum::<u64>(),
-            ..reaped.clone()
-        };
-        let of_steps = live.into_iter().filter_map(|(step, usage)| Some((step?, usage)));
-        self.shared.attempts.lock().set_usage(total, of_steps.collect());
+        reaped.add_node(&Usage { cpu_ms: 0, ..live.total });
+        let total = Usage { cpu_ms: reaped.cpu_ms + live.total.cpu_ms, ..reaped.clone() };
+        self.shared.attempts.lock().set_usage(total, live.steps);
     }
 
     /// Returns whether any process is left.
@@ -408,6 +417,8 @@ impl Runner {
             execution.usage.peak_memory_kib = execution.usage.peak_memory_kib.max(usage.peak_memory_kib);
             if execution.main.take_if(|main| main.leader() == pid).is_some() {
                 execution.exit = exit.clone();
+                let of_script = &mut execution.usage.peak_script_memory_kib;
+                *of_script = usage.peak_memory_kib.max(*of_script);
                 self.shared.end(Cause::Exited(exit.clone()));
             }
         })
@@ -448,6 +459,7 @@ impl Runner {
             Cause::Terminated(Termination::Cancelled) | Cause::Abandoned => "",
             Cause::Terminated(Termination::Requeued) => " DUE TO JOB REQUEUE",
             Cause::Terminated(Termination::NodeFail) => " DUE TO NODE FAILURE",
+            Cause::Terminated(Termination::Preempted) => " DUE TO PREEMPTION",
             Cause::TimeLimit => " DUE TO TIME LIMIT",
         };
         let host = &self.launch.nodes.get(self.launch.node_index)?.host;

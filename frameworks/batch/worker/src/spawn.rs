@@ -18,6 +18,8 @@ use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, setpgid};
 
+use crate::task_pid::TaskPid;
+
 const STACK_BYTES: usize = 64 << 10;
 
 /// The soft and hard limits of the job's processes, where they differ from the worker's.
@@ -61,9 +63,12 @@ impl Spawner {
         stdio: [BorrowedFd<'_>; 3],
         limits: &Limits,
     ) -> io::Result<Pid> {
-        let (argv, env, errno) = (pointers(argv), pointers(env), AtomicI32::new(0));
-        let exec = || -> nix::Result<!> {
+        let (argv, mut env, errno) = (pointers(argv), pointers(env), AtomicI32::new(0));
+        let (mut task_pid, task_pid_at) = (TaskPid::default(), env.len() - 1);
+        env.push(std::ptr::null());
+        let mut exec = || -> nix::Result<!> {
             prepare_child(stdio, limits)?;
+            env[task_pid_at] = task_pid.of_this_process();
             // SAFETY: both lists end with a null pointer, and their strings are borrowed for this whole function.
             unsafe { libc::execve(path.as_ptr(), argv.as_ptr(), env.as_ptr()) };
             Err(Errno::last())

@@ -65,7 +65,7 @@ pub(crate) const KEYS: &[(&str, &str)] = &[
     ("services.*.volumes[].volume", "labels nocopy subpath"),
     (
         "services.*.x-mesos",
-        "ingress at_most_once auto_promote canaries deadline pull_secret schedule secret_env shutdown_delay time_zone",
+        "ingress at_most_once auto_promote canaries deadline gpus pull_secret schedule secret_env shutdown_delay time_zone",
     ),
 ];
 

@@ -109,13 +109,10 @@ impl Project {
         stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
         let (mut listeners, mut local_mounts, mut volumes) =
             (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let mut unselected = Vec::new();
         for &(name, node) in &active {
             let id = target.path(name, node)?;
-            if !selected.contains(name) {
-                stack.inactive.insert(id.to_string());
-                continue;
-            }
-            if stack.services.contains_key(&id) {
+            if selected.contains(name) && stack.services.contains_key(&id) {
                 errors.insert(
                     node.diagnostic(format!("another service also gets the ID {id}; rename one of them")),
                 );
@@ -134,6 +131,11 @@ impl Project {
                 local_mounts: &mut local_mounts,
                 volumes: &mut volumes,
             };
+            if !selected.contains(name) {
+                stack.inactive.insert(id.to_string());
+                unselected.extend(service.size().ok());
+                continue;
+            }
             match service.translate(&id) {
                 Ok((spec, build)) => {
                     stack.builds.extend(build.map(|it| (id.clone(), it)));
@@ -146,6 +148,7 @@ impl Project {
         if !errors.is_empty() {
             return Err(Error(errors));
         }
+        resources::divide_gpu(stack.services.values_mut().chain(&mut unselected));
         Ok(Stack { warnings: self.warnings.into_vec(), ..stack })
     }
 
@@ -238,6 +241,13 @@ impl<'a> Service<'a> {
             .validate(id)
             .map_err(|invalid| self.node.diagnostic(invalid.with_field_names().describe()))?;
         Ok((self.spec, build))
+    }
+
+    /// Returns a spec with only the resources and the replicas. A service that is not deployed now still counts for a shared GPU.
+    fn size(mut self) -> Result<ServiceSpec> {
+        self.resources()?;
+        self.replicas()?;
+        Ok(self.spec)
     }
 
     fn has_image(&self) -> bool {

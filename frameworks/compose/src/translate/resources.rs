@@ -1,6 +1,8 @@
 //! CPUs, memory and GPUs. As under Docker, a service has no limit unless it sets one.
 
-use mesos_services_api::spec::{Limit, Limits, Resources};
+use mesos_api::gpus::{GpuAmount, GpuShare};
+use mesos_api::resources::Scalar;
+use mesos_services_api::spec::{Limit, Limits, Resources, ServiceSpec};
 
 use super::{Service, units};
 use crate::diagnostic::Result;
@@ -9,6 +11,29 @@ use crate::node::Node;
 /// The default reservations. They are small, so that a stack of twenty services fits on a laptop.
 const CPUS: f64 = 0.1;
 const MEGABYTES: f64 = 128.0;
+
+/// Divides one GPU among the instances that ask for one, because under Docker they would all get the same. They still get one each
+/// where enough are free. A single instance gets a whole GPU.
+pub(super) fn divide_gpu<'a>(services: impl Iterator<Item = &'a mut ServiceSpec>) {
+    let mut sharers = Vec::new();
+    for spec in services {
+        let is_candidate = std::mem::take(&mut spec.template.resources.shares_gpu_in_stack);
+        if is_candidate && !spec.template.has_persistent_volumes() {
+            sharers.push(spec);
+        }
+    }
+    let n_instances =
+        |spec: &ServiceSpec| if spec.mode.is_global() { 1 } else { spec.instances.max(1) as u64 };
+    let n_sharers: u64 = sharers.iter().map(|spec| n_instances(spec)).sum();
+    if n_sharers < 2 {
+        return;
+    }
+    let share = GpuShare::Fraction(Scalar::from_thousandths((1000 / n_sharers).max(1)));
+    for spec in sharers {
+        spec.template.resources.gpus = GpuAmount::Share(share);
+        spec.template.resources.shares_gpu_in_stack = true;
+    }
+}
 
 impl Service<'_> {
     pub(super) fn resources(&mut self) -> Result<()> {
@@ -24,8 +49,19 @@ impl Service<'_> {
             self.amount(&["deploy.resources.reservations.memory", "mem_reservation"], units::megabytes)?,
             self.amount(&["deploy.resources.limits.memory", "mem_limit"], units::megabytes)?,
         )?;
-        let gpus = u32::try_from(self.gpus()?).map_err(|_| self.node.diagnostic("reserves too many GPUs"))?;
-        self.spec.template.resources = Resources { cpus, mem, disk: 0.0, gpus };
+        let reserved =
+            u32::try_from(self.gpus()?).map_err(|_| self.node.diagnostic("reserves too many GPUs"))?;
+        let expected = "a number of GPUs, a fraction of one, or an amount of its memory such as 4G";
+        let explicit =
+            self.node.optional("x-mesos.gpus", |node| node.parse(expected, |text| text.parse().ok()))?;
+        self.spec.template.resources = Resources {
+            cpus,
+            mem,
+            disk: 0.0,
+            gpus: explicit.unwrap_or(GpuAmount::Whole(reserved)),
+            // Until `divide_gpu` has seen the other services.
+            shares_gpu_in_stack: explicit.is_none() && reserved == 1,
+        };
         self.spec.template.limits =
             Limits { cpus: Some(cpu_limit), mem: Some(mem_limit), ..Limits::default() };
         Ok(())

@@ -373,6 +373,7 @@ impl Services {
     /// Updates [`ManagedService::capacity`]. Outside an upgrade it is not stored, because the next upgrade does that.
     fn record_capacity(&mut self, id: &PathId) {
         let Some(managed) = self.all.get_mut(id) else { return };
+        managed.record_established();
         let is_upgrading = managed.fallback_version().is_some();
         let n_stable = managed.n_instances(|it| {
             let is_leaving = it.is_withdrawn() || (is_upgrading && it.is_evicted);

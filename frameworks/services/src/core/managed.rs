@@ -10,6 +10,7 @@ use super::crash_history::CrashHistory;
 use super::crashes::Crashes;
 use super::global::Coverage;
 use super::ids::{AgentId, InstanceId};
+use super::overcommit::Established;
 use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
@@ -86,6 +87,9 @@ pub(crate) struct Status {
     pub(super) rollout: Rollout,
     /// The number of stable instances. It does not drop when instances die during an upgrade, so that they are restored.
     pub(super) capacity: usize,
+    /// Stored only with other changes. The instances that have run restore it.
+    #[serde(default, skip_serializing_if = "Established::is_empty")]
+    pub(super) established: Established,
     /// Assigned when the service joins a stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,

@@ -17,12 +17,13 @@
 //! | `timetable` | when a scheduled service runs next, and how its runs have ended |
 //! | `slots` | the numbers of instances, for `{{.Task.Slot}}` |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
+//! | `capacity`, `overcommit` | shares of GPUs, and the CPUs that a replacement may take beyond its offer |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `named_volumes` | volumes that belong to a group, and that its services share |
 //! | `releases` | the volumes that await destruction |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
-//! | `problems`, `crashes`, `crash_history` | what `mesos status` reports |
+//! | `problems`, `crashes`, `crash_history`, `risks` | what `mesos status` reports |
 //! | `restore`, `receipt` | comparing restored state with what runs, and taking back unchanged tasks |
 //! | `wakeups`, `clock` | timers, and steps of the wall clock |
 //! | `index` | services by role, and the service ports and addresses in use |
@@ -32,6 +33,7 @@
 mod addresses;
 mod admission;
 mod agents;
+mod capacity;
 mod clock;
 mod constraints;
 mod converge;
@@ -53,6 +55,7 @@ mod managed;
 mod master_limits;
 pub(crate) mod named_volumes;
 mod offers;
+mod overcommit;
 mod placement;
 mod pool;
 mod ports;
@@ -64,6 +67,7 @@ mod replace;
 mod residency;
 mod restart;
 mod restore;
+mod risks;
 mod rollout;
 mod schedule;
 mod shares;
@@ -136,6 +140,7 @@ pub(super) struct Services {
     /// The global services that are not suspended.
     global: BTreeSet<PathId>,
     agents: agents::KnownAgents,
+    capacity: capacity::ClusterCapacity,
     index: index::Index,
     named_volumes: named_volumes::NamedVolumes,
     pub(super) releases: releases::Releases,

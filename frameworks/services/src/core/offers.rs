@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use mesos_api::resources::Scalar;
 use mesos_api::v1::{Offer, Resource};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
+use super::capacity::GpuChoice;
 use super::fixed_ports::BusyMachines;
 use super::host_ports::HostPorts;
 use super::instance::{LocalVolume, Task, new_id};
 use super::launch::InstanceResources;
-use super::pool::{Access, Mismatch};
+use super::pool::{Access, Mismatch, overcommitted};
 use super::rollout::{Halt, Hold};
 use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, volumes};
 use crate::spec::{PathId, Port, ServiceSpec};
@@ -58,11 +60,21 @@ pub(super) struct Launch<'a> {
     /// Whether the agent's maintenance is due, so that only an instance that cannot move starts there.
     pub(super) is_vacating: bool,
     pub(super) busy: &'a mut BusyMachines,
+    pub(super) allowance: &'a Allowance,
+}
+
+/// What the [capacity](super::capacity) adds to an offer.
+pub(super) struct Allowance {
+    /// The CPUs of the instance, with its executor's.
+    pub(super) cpus: Scalar,
+    /// How many of them the offer may lack.
+    pub(super) overcommit_max: Scalar,
+    pub(super) gpus: Result<GpuChoice, Mismatch>,
 }
 
 /// Places an instance on `offer`, or returns why it does not fit.
 pub(super) fn fit(
-    Launch { id, managed, version, is_vacating, busy }: Launch<'_>,
+    Launch { id, managed, version, is_vacating, busy, allowance }: Launch<'_>,
     offer: &Offer,
     pool: &mut OfferRemainder,
     host_ports: &mut HostPorts,
@@ -122,8 +134,16 @@ pub(super) fn fit(
         volumes: new_volumes(id, &service, uuid),
         ..Instance::default()
     });
-    let mut left = pool.clone();
-    let taken = take(&service, &mut instance, &mut left, host_ports, settings.principal.as_deref(), now)?;
+    let mut left = with_missing_cpus(pool, offer, &service, allowance);
+    let taken = take(
+        &service,
+        &mut instance,
+        &mut left,
+        &allowance.gpus,
+        host_ports,
+        settings.principal.as_deref(),
+        now,
+    )?;
     instance.set_agent(offer, &service);
     busy.claim(&instance)?;
     *pool = left;
@@ -132,6 +152,26 @@ pub(super) fn fit(
     instance.spare_since = None;
     instance.reset_for_launch();
     Ok((instance, taken))
+}
+
+/// Returns a copy of `pool`, with the CPUs that it lacks if the instance may overcommit so many.
+fn with_missing_cpus(
+    pool: &OfferRemainder,
+    offer: &Offer,
+    service: &ServiceSpec,
+    allowance: &Allowance,
+) -> OfferRemainder {
+    // The CPUs of an instance with its own volumes are reserved for it.
+    if allowance.overcommit_max.is_zero() || service.template.has_persistent_volumes() {
+        return pool.clone();
+    }
+    let access = Access { roles: service.template.accepted_roles.as_deref(), ..Access::default() };
+    let missing = allowance.cpus - pool.resources().filter(|entry| access.allows(entry)).cpus();
+    if missing.is_zero() || missing > allowance.overcommit_max {
+        pool.clone()
+    } else {
+        overcommitted(pool, offer, missing)
+    }
 }
 
 pub(super) fn is_for_role(offer: &Offer, service: &ServiceSpec) -> bool {
@@ -170,6 +210,7 @@ fn take(
     service: &ServiceSpec,
     instance: &mut Instance,
     pool: &mut OfferRemainder,
+    gpus: &Result<GpuChoice, Mismatch>,
     host_ports: &mut HostPorts,
     principal: Option<&str>,
     now: Timestamp,
@@ -181,25 +222,25 @@ fn take(
         instance: Some(&id),
         is_unreserved_only: is_reserving,
     };
-    let mut amounts = |list: [(&str, f64, Mismatch); 4]| -> Result<Vec<Resource>, Mismatch> {
+    let mut amounts = |list: &[(&str, f64, Mismatch)]| -> Result<Vec<Resource>, Mismatch> {
         let mut taken = Vec::new();
-        for (name, amount, mismatch) in list {
+        for &(name, amount, mismatch) in list {
             taken.extend(pool.take_scalar(name, amount, |it| access.allows(it)).ok_or(mismatch)?);
         }
         Ok(taken)
     };
-    let mut resources = amounts([
+    let mut resources = amounts(&[
         ("cpus", service.template.resources.cpus, Mismatch::InsufficientCpus),
         ("mem", service.template.resources.mem, Mismatch::InsufficientMemory),
         ("disk", service.template.resources.disk, Mismatch::InsufficientDisk),
-        ("gpus", service.template.resources.gpus.into(), Mismatch::InsufficientGpus),
     ])?;
+    let gpus = gpus.clone()?;
+    resources.extend(amounts(&[("gpus", gpus.amount.to_f64(), Mismatch::InsufficientGpus)])?);
     let mut executor = match service.template.process.executor.as_ref().map(|it| it.resources) {
-        Some(needs) => amounts([
+        Some(needs) => amounts(&[
             ("cpus", needs.cpus, Mismatch::InsufficientCpus),
             ("mem", needs.mem, Mismatch::InsufficientMemory),
             ("disk", needs.disk, Mismatch::InsufficientDisk),
-            ("gpus", 0.0, Mismatch::InsufficientGpus),
         ])?,
         None => Vec::new(),
     };
@@ -235,7 +276,13 @@ fn take(
             .collect();
     }
     instance.task = Some(Task::new(ports, !service.template.health_checks.is_empty(), now));
-    Ok(InstanceResources { task: resources, executor, volumes: made, ..InstanceResources::default() })
+    Ok(InstanceResources {
+        task: resources,
+        executor,
+        volumes: made,
+        shared_gpu: gpus.shared,
+        ..InstanceResources::default()
+    })
 }
 
 impl InstanceResources {

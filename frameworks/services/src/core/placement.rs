@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use mesos_api::resources::Scalar;
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{Offer, TaskInfo};
 use mesos_api::vacate::VacateReason;
@@ -12,11 +13,12 @@ use prost::Message as _;
 use uuid::Uuid;
 
 use super::agents::{Quotas, Search};
+use super::capacity::Demand;
 use super::ids::AgentId;
 use super::launch::{ExtraVariables, InstanceResources};
 use super::managed::OfferStats;
 use super::named_volumes::{Sharing, Site};
-use super::offers::{Launch, fit, is_for_role};
+use super::offers::{Allowance, Launch, fit, is_for_role};
 use super::pool::{Mismatch, remainder_of};
 use super::spread::Rank;
 use super::{Instance, ManagedService, Services, Timestamp, launch, volumes};
@@ -170,11 +172,16 @@ impl Services {
     /// Returns the function that ranks an agent, by its ID, for the next instance of `version`.
     fn ranking<'a>(&'a self, managed: &'a ManagedService, version: Timestamp) -> impl Fn(&str) -> Rank + 'a {
         let (spec, template_id) = managed.launched_as(version);
-        let avoids_gpus = !managed.is_global() && spec.template.resources.gpus == 0;
+        let avoids_gpus = !managed.is_global() && spec.template.resources.gpus.is_none();
         let ranks = managed.ranks(template_id);
-        move |agent: &str| Rank {
-            wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
-            ..ranks.get(agent).copied().unwrap_or_default()
+        let demand = Demand::of(&spec, &managed.stack);
+        move |agent: &str| {
+            let rank = Rank {
+                overcommits: !managed.is_global() && self.capacity.lacks_cpus(agent, &demand),
+                wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
+                ..ranks.get(agent).copied().unwrap_or_default()
+            };
+            self.capacity.with_costs(rank, agent, &demand)
         }
     }
 
@@ -239,7 +246,10 @@ impl Services {
         let mut candidates: Vec<_> = offers
             .clone()
             .enumerate()
-            .map(|(n, it)| (rank(it.agent_id.as_str()), Candidate::Offer(n)))
+            // An offer is newer than the capacity, and shows for itself whether it has the CPUs.
+            .map(|(n, offer)| {
+                (Rank { overcommits: false, ..rank(offer.agent_id.as_str()) }, Candidate::Offer(n))
+            })
             .collect();
         if let Some(search) = managed.search.as_ref().filter(|_| managed.may_wait()) {
             let offered: BTreeSet<_> =
@@ -266,6 +276,8 @@ impl Services {
         let mut busy = self.busy_machines(id, version);
         let mut demand = self.volume_demand(id, version, sharing, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
+        let (spec, template_id) = managed.launched_as(version);
+        let needs = Demand::of(&spec, &managed.stack);
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
         // Quotas matter only to a service that has a choice of agents.
         let has_choice = managed.may_wait() && !managed.is_global();
@@ -282,6 +294,7 @@ impl Services {
                 needs_offers = true;
                 continue;
             }
+            let mut next_rank = rank.after_launch();
             let may_be_beaten = !is_pinned && expects_unknown_agents && rank.may_be_beaten();
             if let (Candidate::Offer(n), false) = (candidate, may_be_beaten) {
                 let plan = &mut plans[n];
@@ -300,13 +313,27 @@ impl Services {
                 let Some(ports) = self.agents.by_id.get_mut(agent).map(|it| &mut it.ports) else { continue };
                 let is_vacating =
                     !is_pinned && self.vacating_agents.get(agent) == Some(&VacateReason::Maintenance);
-                let launch = Launch { id, managed, version, is_vacating, busy: &mut busy };
+                let overcommit_max = || {
+                    managed.cpus_to_overcommit(template_id).min(self.capacity.cpus_to_borrow(agent, &needs))
+                };
+                let allowance = Allowance {
+                    cpus: needs.cpus,
+                    overcommit_max: if rank.overcommits { overcommit_max() } else { Scalar::ZERO },
+                    gpus: self.capacity.gpus_for(agent, &needs),
+                };
+                let launch =
+                    Launch { id, managed, version, is_vacating, busy: &mut busy, allowance: &allowance };
                 let site = Site { offer: plan.offer, pool: &mut plan.pool, operations: &mut plan.operations };
                 let placed = self.named_volumes.mount(demand.as_mut(), site, &self.settings, now, |pool| {
                     fit(launch, plan.offer, pool, ports, &self.settings, now, uuid)
                 });
                 let (mut instance, taken) = match placed {
                     Ok(placed) => placed,
+                    // The offer gets a second turn, after all agents that have CPUs to spare.
+                    Err(Mismatch::InsufficientCpus) if !rank.overcommits && !overcommit_max().is_zero() => {
+                        candidates.push(Reverse((Rank { overcommits: true, ..rank }, candidate)));
+                        continue;
+                    }
                     Err(why) => {
                         if let Some(search) = &mut managed.search {
                             let gets_another_turn = search.reject(agent, why, quotas);
@@ -318,6 +345,8 @@ impl Services {
                         continue;
                     }
                 };
+                self.capacity.record_launch(agent, &needs, &allowance.gpus.unwrap_or_default());
+                next_rank = self.capacity.with_costs(next_rank, agent, &needs);
                 instance.sequence = sequence;
                 managed.assign_slot(&mut instance);
                 plan.launch(id, managed.spec_of(&instance), &instance, taken);
@@ -333,7 +362,7 @@ impl Services {
             }
             n_missing -= 1;
             if !managed.is_global() {
-                candidates.push(Reverse((rank.after_launch(), candidate)));
+                candidates.push(Reverse((next_rank, candidate)));
             }
         }
         self.dirty.volumes |= demand.is_some_and(|it| it.has_changed);

@@ -1,8 +1,8 @@
 //! Divides an offer's resources among instances.
 
 pub(super) use mesos_api::release::{OWNER, owner_of};
-use mesos_api::resources::Entry;
-use mesos_api::v1::Offer;
+use mesos_api::resources::{Entry, Name, Scalar, Value};
+use mesos_api::v1::{Offer, Resource};
 use mesos_driver::OfferRemainder;
 
 /// The reason an instance does not fit an offer. Variants are in evaluation order.
@@ -74,6 +74,17 @@ impl Access<'_> {
 /// The resources of an offer, ordered so that an instance uses its own reservations first.
 pub(super) fn remainder_of(offer: &Offer) -> OfferRemainder {
     OfferRemainder::new(offer).prefer(|it| owner_of(it.reservations()).is_some())
+}
+
+/// Returns `pool`, a remainder of `offer`, with `cpus` that the offer lacks.
+pub(super) fn overcommitted(pool: &OfferRemainder, offer: &Offer, cpus: Scalar) -> OfferRemainder {
+    let mut resources = pool.resources().clone();
+    resources.push(Entry::new(Name::CPUS, Value::Scalar(cpus)));
+    let allocated = |resource| Resource { allocation_info: offer.allocation_info.clone(), ..resource };
+    remainder_of(&Offer {
+        resources: resources.to_messages().into_iter().map(allocated).collect(),
+        ..Offer::default()
+    })
 }
 
 #[cfg(test)]

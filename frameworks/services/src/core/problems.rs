@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::gpus::GpuAmount;
 use mesos_api::problems::{Condition, WorkloadProblem};
 
 use super::crashes::CrashKind;
 use super::named_volumes::NamedVolume;
+use super::risks::Risk;
 use super::{Instance, Life, ManagedService, Mismatch, Services, Timestamp};
 use crate::spec::PathId;
 use crate::spec::{DEFAULT_VOLUME_SIZE, INCOMING, is_copy};
@@ -19,6 +21,8 @@ const CHECK_GRACE_SECS: u64 = 10;
 const RECONNECT_GRACE_SECS: u64 = 3;
 /// Seconds that a deployment may make no progress without a known cause, as while an image is pulled.
 const DEPLOYMENT_GRACE_SECS: u64 = 120;
+/// Seconds for which other machines may be full, as between two jobs of a busy queue.
+const RISK_GRACE_SECS: u64 = 5;
 const FAILED_RUN: &str = "failed in its last run";
 /// Seconds for which a crash is listed after the service has recovered. `mesos why` has it for longer.
 const RECENT_CRASH_SECS: u64 = 60 * 60;
@@ -52,6 +56,7 @@ impl Services {
     /// Returns how each service differs from its spec.
     pub(crate) fn problems(&self, now: Timestamp) -> Vec<WorkloadProblem> {
         let mut problems = Vec::new();
+        let risks = self.risks();
         for (id, managed) in &self.all {
             let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
             let it = Diagnosis { services: self, id, managed, n_up, now };
@@ -82,6 +87,7 @@ impl Services {
                     .flatten()
                     .chain([it.data_loss(), it.skipped_runs(), it.recent_crash()].into_iter().flatten()),
             );
+            problems.extend(risks.get(id).map(|risk| it.risk(risk)));
         }
         problems
     }
@@ -118,6 +124,12 @@ impl Diagnosis<'_> {
         } else {
             format!("{first} and {} more", hosts.len() - 1)
         })
+    }
+
+    fn risk(&self, Risk { host, lacking }: &Risk<'_>) -> WorkloadProblem {
+        let summary = format!("would not survive the loss of {host}");
+        let cause = format!("no other machine has enough free {lacking} for it");
+        WorkloadProblem { grace_secs: RISK_GRACE_SECS, ..self.problem(Condition::AtRisk, &summary, &cause) }
     }
 
     fn skipped_runs(&self) -> Option<WorkloadProblem> {
@@ -348,6 +360,13 @@ impl Diagnosis<'_> {
                     ports.map(|port| if port == 0 { "any".to_owned() } else { port.to_string() }).collect();
                 format!("its ports ({}) are in use or outside the agents' port ranges", ports.join(", "))
             }
+            // The master sees only the sum of an agent's free shares.
+            Mismatch::InsufficientGpus if matches!(service.template.resources.gpus, GpuAmount::Share(_)) => {
+                format!(
+                    "no GPU has room for its share of {}, or its team lacks the quota",
+                    service.template.resources.gpus
+                )
+            }
             Mismatch::AgentMaintenance => "agents are in a maintenance window".to_owned(),
             _ => return None,
         })
@@ -360,7 +379,7 @@ impl Diagnosis<'_> {
             service.template.resources.cpus,
             service.template.resources.mem,
             service.template.resources.disk,
-            service.template.resources.gpus.into(),
+            service.template.resources.gpus.at_least().to_f64(),
         ];
         let executor = service
             .template

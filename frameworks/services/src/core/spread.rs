@@ -9,10 +9,16 @@ use crate::spec::ScaleDown;
 /// How well an agent suits the next instance. The lowest rank wins, and fields compare in order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
+    /// Whether the agent lacks the CPUs: by the master's report, or because its offer has been tried without overcommitting.
+    pub(super) overcommits: bool,
     /// Whether the agent has GPUs that the service does not need.
     pub(super) wastes_gpus: bool,
     /// The instances with the same template, which remain after an upgrade.
     pub(super) n_peers: usize,
+    /// See [`Sharers::is_second_choice`](mesos_api::gpus::Sharers::is_second_choice).
+    pub(super) is_second_choice_of_gpu: bool,
+    /// See [`Occupancy::lost_work`](mesos_capacity::Occupancy::lost_work).
+    pub(super) lost_work: u64,
     pub(super) n_instances: usize,
 }
 

@@ -6,6 +6,7 @@
 mod actors;
 pub(crate) mod api;
 mod archives;
+mod capacity;
 mod check_queue;
 mod exclusions;
 mod health;
@@ -80,6 +81,8 @@ pub struct ServiceScheduler {
     /// Whether an update of the service table is in flight, or scheduled.
     pub(super) is_syncing: bool,
     checks: health::Checks,
+    /// When the master was last asked for the capacity.
+    capacity_asked_at: Option<libprocess::Time>,
     gauges: GaugeSet,
     shipments: Option<Pid<ShipmentStore>>,
     actor_access: actors::Settings,
@@ -151,6 +154,7 @@ impl Hosted for ServiceScheduler {
             is_search_scheduled: false,
             constraints: OfferConstraints::default(),
             checks: health::Checks::default(),
+            capacity_asked_at: None,
             gauges: GaugeSet::default(),
             shipments: None,
             actor_access: actors::Settings::default(),
@@ -432,6 +436,7 @@ impl ServiceScheduler {
     /// according to demand.
     fn update_offer_demand(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
+        self.refresh_capacity(calls, now);
         let wanted = self.services.wanted_roles(now);
         let roles = self.services.roles();
         if !roles.iter().eq(self.framework.roles.iter()) {

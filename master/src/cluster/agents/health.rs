@@ -40,6 +40,7 @@ impl Cluster {
             defect.why = defect.why.chars().take(REMEDY_CHARS_MAX).collect();
         }
         if let Some(id) = self.agents.at(from).filter(|id| self.agent_of(id, from).is_some()).cloned() {
+            self.withdraw_gpus(&id, features.n_broken_gpus);
             self.agents.set_features(&id, features);
         }
     }

@@ -6,6 +6,7 @@
 //! - The master accepts an agent's messages only about that agent and its tasks.
 
 mod drain;
+mod gpus;
 mod health;
 mod identity;
 mod lease;

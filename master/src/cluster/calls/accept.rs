@@ -3,14 +3,14 @@
 
 use libprocess::quoted;
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
-use mesos_api::resources::{ResourceError, Resources, validate};
+use mesos_api::resources::{Entry, ResourceError, Resources};
 use mesos_api::secrets::{of_executor, of_task};
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::scheduler::call::Accept;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
-    AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, OperationState, OperationStatus, Resource, TaskInfo,
-    TaskState,
+    AgentId, ExecutorInfo, Filters, FrameworkId, FrameworkInfo, OperationState, OperationStatus, Resource,
+    TaskInfo, TaskState,
 };
 
 use super::not_launched::RejectedTasks;
@@ -23,6 +23,7 @@ use crate::cluster::reservations::error::NotRegistered;
 use crate::cluster::reservations::{AcceptedResources, OperationError};
 use crate::cluster::resource_format::{adapt_resources, prepare_resources};
 use crate::cluster::secrets::{ResolveError, SecretResolver};
+use crate::cluster::tables::WaitingLaunch;
 use crate::cluster::validation::health::infer_health_check_type;
 use crate::cluster::validation::task::{LaunchTarget, TaskError};
 use crate::cluster::{Cluster, audit, validation};
@@ -44,6 +45,14 @@ enum LaunchError {
     Secret(#[from] ResolveError),
     #[error("Rejected by a hook: {}", quoted(.0))]
     Rejected(String),
+    #[error("The agent no longer has the {0} for this task")]
+    NoRoom(&'static str),
+}
+
+impl From<ResourceError> for LaunchError {
+    fn from(error: ResourceError) -> LaunchError {
+        TaskError::InvalidResources { error: error.into() }.into()
+    }
 }
 
 impl Cluster {
@@ -56,6 +65,9 @@ impl Cluster {
             } else {
                 "master/messages_launch_tasks"
             });
+        }
+        if offer_ids.is_empty() && self.hosted.contains(framework_id) {
+            return self.launch_on_idle(framework_id, operations);
         }
         // Absent filters mean default filters, not none.
         let filters = filters.unwrap_or_default();
@@ -84,17 +96,29 @@ impl Cluster {
                 why,
             );
         }
-        let mut remaining = Resources::new();
+        let mut offered = Resources::new();
         for offer in &offers {
             self.take_offer(offer.id());
-            remaining += &offer.resources;
+            offered += &offer.resources;
         }
         self.count_of(framework_id, "offers/accepted", offers.len());
         let role = offers[0].role.clone();
-        let offered = remaining.clone();
+        self.apply_operations(framework_id, agent_id, role, operations, offered, Some(filters));
+    }
+
+    /// Applies operations to resources that the framework holds, and returns the rest to the allocator.
+    pub(super) fn apply_operations(
+        &mut self,
+        framework_id: &FrameworkId,
+        agent_id: AgentId,
+        role: String,
+        operations: Vec<Operation>,
+        offered: Resources,
+        filters: Option<Filters>,
+    ) {
         let mut accepted = AcceptedResources {
-            all: remaining.clone(),
-            remaining,
+            all: offered.clone(),
+            remaining: offered.clone(),
             resized: Resources::new(),
             secrets: SecretResolver::default(),
         };
@@ -109,7 +133,10 @@ impl Cluster {
         let changed = remaining - &declined + &resized;
         // Many frameworks decline by launching no tasks.
         let is_decline = used.is_empty() && changed.is_empty();
-        self.recover_offered(framework_id, &agent_id, declined, Some(filters));
+        if !used.gpus().is_zero() {
+            self.rescind_taken_gpus(&agent_id);
+        }
+        self.recover_offered(framework_id, &agent_id, declined, filters);
         self.recover_offered(framework_id, &agent_id, changed, None);
         if is_decline {
             self.allocator(AllocatorCall::PassOn { framework_id: framework_id.clone(), agent_id, role });
@@ -170,22 +197,11 @@ impl Cluster {
                     };
                     self.audit_launch(framework_id, &task, &result);
                     if let Err(error) = result {
-                        let reason = match error {
-                            LaunchError::Unauthorized(_) | LaunchError::Rejected(_) => {
-                                Reason::TaskUnauthorized
-                            }
-                            _ => Reason::TaskInvalid,
-                        };
+                        let (state, reason) =
+                            self.refusal(framework_id, &error, Reason::TaskUnauthorized, Reason::TaskInvalid);
                         let why = error.to_string();
                         refused.record(&task, &why);
-                        self.reject_task(
-                            framework_id,
-                            &task,
-                            Some(agent_id),
-                            TaskState::TaskError,
-                            reason,
-                            why,
-                        );
+                        self.reject_task(framework_id, &task, Some(agent_id), state, reason, why);
                     }
                 }
                 refused.log(framework_id);
@@ -214,24 +230,17 @@ impl Cluster {
                 };
                 group.tasks.iter().for_each(|task| self.audit_launch(framework_id, task, &result));
                 if let Err(error) = result {
-                    let reason = match error {
-                        LaunchError::Unauthorized(_) | LaunchError::Rejected(_) => {
-                            Reason::TaskGroupUnauthorized
-                        }
-                        _ => Reason::TaskGroupInvalid,
-                    };
+                    let (state, reason) = self.refusal(
+                        framework_id,
+                        &error,
+                        Reason::TaskGroupUnauthorized,
+                        Reason::TaskGroupInvalid,
+                    );
                     let why = error.to_string();
                     let mut refused = RejectedTasks::default();
                     for task in &group.tasks {
                         refused.record(task, &why);
-                        self.reject_task(
-                            framework_id,
-                            task,
-                            Some(agent_id),
-                            TaskState::TaskError,
-                            reason,
-                            why.clone(),
-                        );
+                        self.reject_task(framework_id, task, Some(agent_id), state, reason, why.clone());
                     }
                     refused.log(framework_id);
                 }
@@ -241,6 +250,28 @@ impl Cluster {
                 self.fail_operation(framework_id, operation.id, kind, &why);
             }
         }
+    }
+
+    /// Returns the state and the reason of a task that is not launched.
+    fn refusal(
+        &self,
+        framework_id: &FrameworkId,
+        error: &LaunchError,
+        unauthorized: Reason,
+        invalid: Reason,
+    ) -> (TaskState, Reason) {
+        match error {
+            LaunchError::NoRoom(_) => (self.dropped_state(framework_id), Reason::InvalidOffers),
+            LaunchError::Unauthorized(_) | LaunchError::Rejected(_) => (TaskState::TaskError, unauthorized),
+            _ => (TaskState::TaskError, invalid),
+        }
+    }
+
+    /// Returns the state of a task that did not reach its agent, through no fault of its own.
+    pub(crate) fn dropped_state(&self, framework_id: &FrameworkId) -> TaskState {
+        let is_aware =
+            self.frameworks.get(framework_id).is_some_and(|framework| framework.capabilities.partition_aware);
+        if is_aware { TaskState::TaskDropped } else { TaskState::TaskLost }
     }
 
     fn audit_launch(
@@ -271,7 +302,7 @@ impl Cluster {
         }
         let copies = |of: &Resources, wanted: &Resource| {
             let found = of.iter().find(|entry| entry.is_shared() && Resource::from(*entry) == *wanted);
-            found.map_or(0, mesos_api::resources::Entry::copies)
+            found.map_or(0, Entry::copies)
         };
         let mut missing = Resources::new();
         for entry in &needed {
@@ -305,15 +336,23 @@ impl Cluster {
         agent_id: &AgentId,
         role: &str,
         task: &mut TaskInfo,
-        AcceptedResources { remaining, secrets, .. }: &mut AcceptedResources,
+        accepted: &mut AcceptedResources,
     ) -> Result<(), LaunchError> {
         prepare(task, role)?;
+        self.restrict_unless_hosted(framework_id, task)?;
+        if !self.overcommit_cpus(framework_id, agent_id, role, task, accepted) {
+            return Err(LaunchError::NoRoom("CPUs"));
+        }
+        let AcceptedResources { remaining, secrets, .. } = accepted;
         if let Some(executor) = &mut task.executor {
             // Frameworks may omit their id here.
             executor.framework_id.get_or_insert_with(|| framework_id.clone());
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         validation::task::single(task, LaunchTarget { framework, agent, available: remaining })?;
+        if !self.has_gpus_for(agent, std::slice::from_ref(task)) {
+            return Err(LaunchError::NoRoom("GPUs"));
+        }
         self.config.hooks.admit(task, &framework.info, &agent.info).map_err(LaunchError::Rejected)?;
         self.config.hooks.label(task, &framework.info, &agent.info);
         self.label_team(framework, role, task);
@@ -342,12 +381,19 @@ impl Cluster {
             team_number: self.team_number(role),
             allocated_ids: self.directory().map(|it| it.allocated_ids()),
         };
-        let (pid, info) = (agent.pid.clone(), framework.info.clone());
+        let launch = WaitingLaunch {
+            framework_id: framework_id.clone(),
+            task_ids: vec![task.task_id.clone()],
+            executor_id: task.executor.as_ref().map(|executor| executor.executor_id.clone()),
+            starts_executor: launch_executor,
+            connected_at: agent.connected_at,
+            message: AgentMessage::RunTask(Box::new(message), framework.info.clone()),
+        };
         if let Some(executor) = task.executor.clone().filter(|_| launch_executor) {
             self.add_executor_from(framework_id, agent_id, executor, remaining);
         }
         self.stage(framework_id, task, remaining);
-        self.send(&pid, AgentMessage::RunTask(Box::new(message), info));
+        self.start_when_room(agent_id, launch);
         Ok(())
     }
 
@@ -365,10 +411,14 @@ impl Cluster {
         for task in tasks.iter_mut() {
             prepare(task, role)?;
             task.executor.get_or_insert_with(|| executor.clone());
+            self.restrict_unless_hosted(framework_id, task)?;
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         let group = mesos_api::v1::TaskGroupInfo { tasks: tasks.to_vec() };
         validation::task::group(executor, &group, LaunchTarget { framework, agent, available: remaining })?;
+        if !self.has_gpus_for(agent, &group.tasks) {
+            return Err(LaunchError::NoRoom("GPUs"));
+        }
         for task in &group.tasks {
             self.config.hooks.admit(task, &framework.info, &agent.info).map_err(LaunchError::Rejected)?;
         }
@@ -398,14 +448,21 @@ impl Cluster {
             team_number: self.team_number(role),
             allocated_ids: self.directory().map(|it| it.allocated_ids()),
         };
-        let pid = agent.pid.clone();
+        let launch = WaitingLaunch {
+            framework_id: framework_id.clone(),
+            task_ids: tasks.iter().map(|task| task.task_id.clone()).collect(),
+            executor_id: Some(executor.executor_id.clone()),
+            starts_executor: launch_executor,
+            connected_at: agent.connected_at,
+            message: AgentMessage::RunTaskGroup(Box::new(message)),
+        };
         if launch_executor {
             self.add_executor_from(framework_id, agent_id, executor.clone(), remaining);
         }
         for task in tasks.iter() {
             self.stage(framework_id, task, remaining);
         }
-        self.send(&pid, AgentMessage::RunTaskGroup(Box::new(message)));
+        self.start_when_room(agent_id, launch);
         Ok(())
     }
 
@@ -442,7 +499,7 @@ impl Cluster {
     }
 
     /// Rejects all operations of an ACCEPT.
-    fn reject_all(
+    pub(super) fn reject_all(
         &mut self,
         framework_id: &FrameworkId,
         operations: Vec<Operation>,
@@ -450,8 +507,7 @@ impl Cluster {
         reason: Reason,
         why: &str,
     ) {
-        let aware = self.frameworks.get(framework_id).is_some_and(|it| it.capabilities.partition_aware);
-        let state = if aware { TaskState::TaskDropped } else { TaskState::TaskLost };
+        let state = self.dropped_state(framework_id);
         let mut refused = RejectedTasks::default();
         for operation in operations {
             let kind = operation.r#type();
@@ -509,8 +565,7 @@ impl Cluster {
 /// GPU fails only its task.
 fn malformed_resource(task: &TaskInfo) -> Option<(String, ResourceError)> {
     let all = task.resources.iter().chain(task.executor.iter().flat_map(|it| &it.resources));
-    let error =
-        all.filter_map(|it| validate(it).err()).find(|it| !matches!(it, ResourceError::PartOfGpu(_)))?;
+    let error = all.map(Entry::try_from).find_map(Result::err)?;
     Some((quoted(&task.task_id).to_string(), error))
 }
 

@@ -2,6 +2,7 @@
 
 mod accept;
 mod acknowledge;
+mod beyond_offers;
 mod decline;
 mod drivers;
 mod inverse_offers;

@@ -373,6 +373,7 @@ impl History {
             }
             Timeout::MoreOffers { id, n_unanswered } => self.cluster.send_offers(&id, n_unanswered),
             Timeout::MoreStates(id) => self.cluster.send_states(&id),
+            Timeout::Grace(framework_id, task_id) => self.cluster.grace_timed_out(&framework_id, task_id),
             Timeout::Recovery => self.cluster.recovery_timed_out(),
             Timeout::Removal => self.cluster.removal_permitted(),
             Timeout::Confirmation(operation) => self.cluster.confirmation_timed_out(&operation),

@@ -37,6 +37,11 @@ impl Cluster {
         self.claim.contested(self.now)
     }
 
+    fn may_overcommit(&self, framework_id: &FrameworkId) -> bool {
+        self.hosted.contains(framework_id)
+            && self.claim.get(self.now).is_some_and(|(queue, _)| queue != framework_id)
+    }
+
     /// Returns what frameworks other than the queue neither use nor have on offer.
     fn left_by_others(&self, agent: &Agent, queue: &FrameworkId) -> Quantities {
         let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));
@@ -70,7 +75,11 @@ impl Cluster {
         let Some(allowance) = allowance.filter(|it| !it.contains(&usable(resources))) else {
             return Some(allocation);
         };
-        let kept = trim(resources, allowance);
+        let mut kept = trim(resources, allowance);
+        // A service's replacement can do without CPUs on offer.
+        if kept.mem().is_zero() || (kept.cpus().is_zero() && !self.may_overcommit(framework_id)) {
+            kept = Resources::new();
+        }
         self.claim.record_withheld(framework_id, agent_id);
         self.recover_offered(framework_id, agent_id, resources.clone() - &kept, None);
         self.allocator(AllocatorCall::PassOn {
@@ -82,7 +91,7 @@ impl Cluster {
     }
 }
 
-/// Shrinks the [`usable`] resources to `allowance`. Returns nothing if no task could run on the result.
+/// Shrinks the [`usable`] resources to `allowance`.
 fn trim(resources: &Resources, mut allowance: Quantities) -> Resources {
     let mut entries: Vec<_> = resources.iter().cloned().collect();
     // A stateful service needs its own reservation.
@@ -95,6 +104,5 @@ fn trim(resources: &Resources, mut allowance: Quantities) -> Resources {
         allowance.set(entry.name().clone(), left - amount.min(left));
         entry.shrink(left)
     });
-    let kept: Resources = entries.into_iter().collect();
-    if kept.cpus().is_zero() || kept.mem().is_zero() { Resources::new() } else { kept }
+    entries.into_iter().collect()
 }

@@ -26,8 +26,9 @@ impl Cluster {
     pub(crate) fn offer(&mut self, framework_id: &FrameworkId, allocations: Vec<AgentAllocation>) {
         let mut made = Vec::new();
         for allocation in allocations {
+            let Some(unclaimed) = self.apply_claim(framework_id, allocation) else { continue };
             let Some(AgentAllocation { agent_id, role, resources }) =
-                self.apply_claim(framework_id, allocation)
+                self.with_whole_gpus(framework_id, unclaimed)
             else {
                 continue;
             };

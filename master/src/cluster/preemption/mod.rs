@@ -1,155 +1,75 @@
-//! Preemption: when a role stays below its quota guarantee, kills tasks of roles that exceed theirs.
+//! Preemption: takes resources back from running tasks. Every victim goes through [`Cluster::preempt`].
 //!
-//! The allocator holds the freed resources for unsatisfied guarantees, so the victim cannot reclaim them.
+//! [Preemptible](mesos_api::preemptible) tasks give way to any other task (`room.rs`). With `--preemption`, other tasks also
+//! give way to a quota guarantee (`guarantees.rs`, `victims.rs`).
 
+mod guarantees;
+mod room;
 mod victims;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mesos_api::resources::{Quantities, Resources};
-use mesos_api::roles::top_level;
+use libprocess::quoted;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{ExecutorId, FrameworkId, TaskId, TaskState, TaskStatus, executor_info};
-use victims::{Candidate, QuotaUsage};
+use mesos_api::v1::{DurationInfo, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
 
 use crate::cluster::Cluster;
-use crate::cluster::records::agent::Agent;
+use crate::cluster::effect::{Effect, Timeout};
 
-/// Tasks of one framework.
-type Tasks = (FrameworkId, Vec<TaskId>);
+/// How long after its grace period a preemptible task may take to return its outputs.
+const LAST_SAVE_TIME: Duration = Duration::from_secs(15);
 
 impl Cluster {
-    /// Takes the roles whose guarantees the allocator cannot satisfy, and preempts tasks for the ones starved
-    /// for at least `grace`.
-    pub(crate) fn preempt_for(&mut self, starved: Vec<String>, grace: Duration) {
-        if self.is_restore_pending() {
-            return;
+    /// Makes a task give way. `cause` completes the words "Preempted for".
+    fn preempt(&mut self, framework_id: &FrameworkId, task_id: &TaskId, cause: &str) {
+        let Some(framework) = self.frameworks.get(framework_id) else { return };
+        let Some(task) = framework.tasks.get(task_id).cloned() else { return };
+        let Some(label) = task.preemptible() else {
+            self.record_preemption(framework_id, task_id, cause);
+            return self.send_kill(framework_id, task_id.clone(), None);
+        };
+        let mut gang = vec![task];
+        if label.n_tasks > 1 {
+            let members = framework.tasks.values().filter(|other| other.preemptible() == Some(label));
+            gang = members.cloned().collect();
         }
-        let due = self.preemptions.due(starved, self.now, grace);
-        if !due.is_empty() {
-            self.make_room(&due);
-        }
-    }
-
-    fn make_room(&mut self, roles: &[String]) {
-        let (accounts, unused) = self.accounts();
-        let mut missing = Quantities::new();
-        for account in roles.iter().filter_map(|role| accounts.get(role)) {
-            missing += &(account.guaranteed.clone() - &account.consumed);
-        }
-        self.rescind_for(roles, missing.clone());
-        let lacking = missing - &unused;
-        if lacking.is_empty() {
-            return;
-        }
-        let agents = self.agents.registered().values().filter(|agent| agent.active);
-        let priorities = self.priorities();
-        let candidates = agents.map(|agent| self.candidates(agent, &priorities)).collect();
-        let roles = roles.join(", ");
-        for Candidate { tasks: (framework_id, task_ids), .. } in
-            victims::choose(candidates, accounts, lacking)
-        {
-            for task_id in task_ids {
-                tracing::info!(framework = %framework_id, task = %libprocess::quoted(&task_id), roles, "preempting a task");
-                self.count("master/tasks_preempted");
-                self.preemptions.record((framework_id.clone(), task_id.clone()), roles.clone());
-                self.send_kill(&framework_id, task_id, None);
-            }
-        }
-    }
-
-    /// Rescinds other roles' offers that contain `missing` resources, because offered resources are counted
-    /// as unused.
-    fn rescind_for(&mut self, roles: &[String], mut missing: Quantities) {
-        for (id, offer) in &self.offers.clone() {
-            let left = missing.clone() - &unreserved_quantities(&offer.resources);
-            if left != missing && !roles.iter().any(|role| role == top_level(&offer.role)) {
-                missing = left;
-                self.rescind_offer(id);
-            }
-        }
-    }
-
-    /// Returns the quota usage of each top-level role, and the unused resources of active agents. Tasks that
-    /// are being killed count as terminated.
-    fn accounts(&self) -> (BTreeMap<String, QuotaUsage>, Quantities) {
-        let mut accounts: BTreeMap<String, QuotaUsage> = BTreeMap::new();
-        for (role, quota) in self.policy.quotas().unwrap_or_default() {
-            accounts.entry(role).or_default().guaranteed = quota.guarantees;
-        }
-        let mut unused = Quantities::new();
-        for agent in self.agents.registered().values() {
-            let mut used = agent.total_used();
-            let killed = agent.killed.iter().filter_map(|(framework_id, id)| self.task(framework_id, id));
-            killed.filter(|task| task.holds_resources()).for_each(|task| used -= task.resources());
-            for (role, used) in used.allocations() {
-                accounts.entry(top_level(&role).to_owned()).or_default().consumed +=
-                    &unreserved_quantities(&used);
-            }
-            for (role, reserved) in agent.total.reservations() {
-                accounts.entry(top_level(&role).to_owned()).or_default().consumed +=
-                    &reserved.scalar_quantities();
-            }
-            if agent.active {
-                unused += &(unreserved_quantities(&agent.total) - &unreserved_quantities(&used));
-            }
-        }
-        (accounts, unused)
-    }
-
-    /// Returns an agent's tasks that use no reserved resources. A task group is killed as a unit, and the
-    /// master does not know a default executor's groups, so all of that executor's tasks form one candidate.
-    fn candidates(&self, agent: &Agent, priorities: &BTreeMap<String, i32>) -> Vec<Candidate<Tasks>> {
-        let mut together: BTreeMap<(&FrameworkId, Option<&ExecutorId>, Option<&TaskId>), Vec<_>> =
-            BTreeMap::new();
-        for (framework_id, id) in agent.tasks.iter().filter(|key| !agent.killed.contains(*key)) {
-            let Some(task) = self.task(framework_id, id).filter(|task| task.holds_resources()) else {
-                continue;
-            };
-            let executor = task.executor_id.as_ref().filter(|id| {
-                agent.executor(framework_id, id).is_some_and(|it| it.r#type() == executor_info::Type::Default)
+        for task in gang.iter().filter(|task| task.holds_resources()) {
+            self.record_preemption(framework_id, &task.task_id, cause);
+            let (state, reason) = (TaskState::TaskKilling, Reason::ContainerPreempted);
+            self.forward(self.master_update(framework_id, task, state, reason, preempted_for(cause)));
+            let after = Duration::from_secs(label.grace_secs) + LAST_SAVE_TIME;
+            self.push(Effect::Delay {
+                after,
+                then: Timeout::Grace(framework_id.clone(), task.task_id.clone()),
             });
-            together
-                .entry((framework_id, executor, executor.is_none().then_some(id)))
-                .or_default()
-                .push(task);
         }
-        let mut candidates = Vec::new();
-        for ((framework_id, executor_id, _), tasks) in together {
-            let executor = executor_id.and_then(|id| agent.executor(framework_id, id));
-            let mut used = executor.map(|it| Resources::from_checked(&it.resources)).unwrap_or_default();
-            tasks.iter().for_each(|task| used += task.resources());
-            if let Some(role) = used.allocation_role()
-                && !used.iter().any(|entry| entry.is_reserved())
-            {
-                candidates.push(Candidate {
-                    role: top_level(role).to_owned(),
-                    priority: victims::priority_of(role, priorities),
-                    frees: unreserved_quantities(&used),
-                    started: tasks
-                        .iter()
-                        .filter_map(|task| task.first_status_time())
-                        .fold(f64::INFINITY, f64::min),
-                    tasks: (framework_id.clone(), tasks.iter().map(|task| task.task_id.clone()).collect()),
-                });
-            }
-        }
-        candidates
     }
 
-    /// Adds the preemption reason to a task's status. The agent knows only that the task was killed.
+    fn record_preemption(&mut self, framework_id: &FrameworkId, task_id: &TaskId, cause: &str) {
+        tracing::info!(framework = %framework_id, task = %quoted(task_id), cause, "preempting a task");
+        self.count("master/tasks_preempted");
+        self.preemptions.record((framework_id.clone(), task_id.clone()), cause.to_owned());
+    }
+
+    /// Kills a preempted task that has not stopped by itself.
+    pub(crate) fn grace_timed_out(&mut self, framework_id: &FrameworkId, task_id: TaskId) {
+        if self.task(framework_id, &task_id).is_some_and(|task| task.holds_resources()) {
+            let at_once = KillPolicy { grace_period: Some(DurationInfo { nanoseconds: 0 }) };
+            self.send_kill(framework_id, task_id, Some(at_once));
+        }
+    }
+
+    /// Adds the cause of a preemption to a task's status. The agent knows only that the task was killed.
     pub(crate) fn explain_preemption(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
         if matches!(status.state(), TaskState::TaskKilling | TaskState::TaskKilled)
-            && let Some(roles) = self.preemptions.reason(&(framework_id.clone(), status.task_id.clone()))
+            && let Some(cause) = self.preemptions.cause(&(framework_id.clone(), status.task_id.clone()))
         {
             status.set_reason(Reason::ContainerPreempted);
-            status.message = Some(format!("Preempted for the guarantee of role {roles}"));
+            status.message = Some(preempted_for(cause));
         }
     }
 }
 
-/// Returns the unreserved, non-revocable quantities, which can satisfy any role's guarantee.
-fn unreserved_quantities(resources: &Resources) -> Quantities {
-    resources.clone().unreserved().non_revocable().scalar_quantities()
+fn preempted_for(cause: &str) -> String {
+    format!("Preempted for {cause}")
 }

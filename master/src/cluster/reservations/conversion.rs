@@ -148,6 +148,7 @@ fn read(resources: &[Resource], by: Requester<'_>) -> Result<Vec<Entry>, Operati
 }
 
 fn read_entry(resource: &Resource, by: Requester<'_>) -> Result<Entry, OperationError> {
+    mesos_api::resources::require_whole_gpus(resource)?;
     let entry = Entry::try_from(resource)?;
     if entry.provider_id().is_some() {
         return Err(OperationError::ResourceProvider { entry: Box::new(entry.clone()) });

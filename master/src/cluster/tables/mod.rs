@@ -38,7 +38,7 @@ use mesos_registry::{Registry, RegistryOperation};
 pub(crate) use offer_table::OfferTable;
 pub(crate) use operator_requests::OperatorRequests;
 pub(crate) use owners::Owners;
-pub(crate) use preemptions::Preemptions;
+pub(crate) use preemptions::{Preemptions, WaitingLaunch};
 pub(crate) use reconciliations::Reconciliations;
 pub(crate) use recovery::{MissingAgents, Recovery};
 pub(crate) use removal_queue::{RemovalCause, RemovalQueue};
@@ -63,6 +63,8 @@ impl Cluster {
             agents: Agents::default(),
             offers: OfferTable::default(),
             claim: Claim::default(),
+            hosted: Default::default(),
+            whitelist: None,
             reconciliations: Reconciliations::default(),
             recovery: Recovery::default(),
             lost_agents: Default::default(),

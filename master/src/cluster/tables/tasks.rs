@@ -114,6 +114,9 @@ impl Cluster {
         let Some(agent_id) = self.task(framework_id, &task_id).map(|task| task.agent_id.clone()) else {
             return;
         };
+        if self.kill_waiting(&agent_id, framework_id, &task_id) {
+            return;
+        }
         if let Some(pid) = self.agents.record_kill(&agent_id, (framework_id.clone(), task_id.clone())) {
             let framework_id = framework_id.clone();
             self.send(&pid, AgentMessage::KillTask(KillTaskMessage { framework_id, task_id, kill_policy }));

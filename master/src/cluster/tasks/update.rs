@@ -96,7 +96,9 @@ impl Cluster {
             }
             return Err(why);
         }
-        self.update_task(&framework_id, &task_id, update);
+        if self.update_task(&framework_id, &task_id, update).released {
+            self.start_waiting_launches(&agent_id);
+        }
         // Frameworks do not acknowledge updates without a uuid.
         let is_over = update.uuid.is_none()
             && self.task(&framework_id, &task_id).is_some_and(|task| task.state().is_terminal());

@@ -27,7 +27,7 @@ fn other_frameworks_get_only_what_the_claim_leaves_until_it_expires() {
     assert!(world.offer("S0", free).claim(2.0).offered_cpus().is_empty());
     assert_eq!(world.offer("S0", free).claim(2.0).offered_cpus(), [1.0]);
     assert!(world.claim(4.0).offer("S0", free).offered_cpus().is_empty());
-    let agent = &world.cluster.capacity(&"queue".into(), String::new()).agents[&id("S0")];
+    let agent = &world.cluster.capacity(&CapacityRequest::default(), String::new()).agents[&id("S0")];
     assert_eq!((agent.total["cpus"], agent.others["cpus"], agent.is_contested), (4.0, 1.0, true));
     world.cluster.at(world.cluster.now + Duration::from_secs(3));
     assert_eq!(world.offer("S0", free).offered_cpus(), [3.0]);

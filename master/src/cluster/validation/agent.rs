@@ -6,7 +6,7 @@ use std::sync::Arc;
 use libprocess::quoted;
 use mesos_api::ids::IdError;
 use mesos_api::internal::{RegisterSlaveMessage, ReregisterSlaveMessage};
-use mesos_api::resources::{ResourceError, Resources};
+use mesos_api::resources::ResourceError;
 use mesos_api::v1::{AgentId, AgentInfo, ExecutorId, FrameworkId, Resource, TaskId, TaskState};
 
 use super::limits::{self, LimitError};
@@ -91,7 +91,10 @@ fn info(info: &AgentInfo) -> Result<(), AgentError> {
 }
 
 fn resources(resources: &[Resource]) -> Result<(), AgentError> {
-    Resources::try_from(resources).map(drop).map_err(|error| AgentError::InvalidResources { error })
+    resources
+        .iter()
+        .try_for_each(mesos_api::resources::validate)
+        .map_err(|error| AgentError::InvalidResources { error })
 }
 
 pub(crate) fn register(message: &RegisterSlaveMessage) -> Result<(), AgentError> {

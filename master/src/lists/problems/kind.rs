@@ -82,6 +82,7 @@ kinds! {
         DeploymentStuck: "a-deployment-is-stuck";
         AddressFailing: "an-address-of-a-service-does-not-work";
         DataLost: "a-service-lost-its-data";
+        AtRisk: "a-service-would-not-survive-the-loss-of-its-machine";
         VolumeDetached: "a-service-has-a-detached-volume";
     }
 }

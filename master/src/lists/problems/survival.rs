@@ -1,5 +1,6 @@
 //! Whether the cluster would survive its next failure: the faults of each master, and notices of what will matter later.
 
+use mesos_api::problems::Condition;
 use mesos_api::views::ProblemRow;
 use mesos_auth::directory::accounts::TokenKind;
 
@@ -8,7 +9,13 @@ use crate::Fault;
 use crate::self_check::EXPIRY_NOTICE_SECS;
 
 /// The kinds that do not make the cluster unhealthy.
-pub(super) const NOTICES: [Kind; 4] = [Kind::AgentDefect, Kind::EvenMasters, Kind::NoBackups, Kind::Expiring];
+pub(super) const NOTICES: [Kind; 5] = [
+    Kind::Workload(Condition::AtRisk),
+    Kind::AgentDefect,
+    Kind::EvenMasters,
+    Kind::NoBackups,
+    Kind::Expiring,
+];
 /// Seconds for which the keys of the masters may differ during a rotation.
 const ROTATION_SECS: f64 = 5.0;
 

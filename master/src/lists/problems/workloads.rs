@@ -74,6 +74,7 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
             Condition::AgentAbsent => "unreachable",
             // The service runs again, so the cluster counts as healthy.
             Condition::CrashedLately => mesos_api::views::ProblemRow::PAST,
+            Condition::AtRisk => mesos_api::views::ProblemRow::NOTICE,
             Condition::Waiting
             | Condition::Degraded
             | Condition::DeploymentStuck

@@ -1,12 +1,13 @@
 //! `cgroups/cpu`: sets the CPU weight, and a CFS quota if there is a CPU limit or `--cgroups_enable_cfs`.
 
-use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::cpu::CpuController;
 use cgroups_rs::fs::error::Error;
+use cgroups_rs::fs::memory::MemController;
+use cgroups_rs::fs::{Cgroup, Controller as _};
 use mesos_api::v1::{Resource, ResourceStatistics};
 use mesos_process_tree::ticks_per_second;
 
-use super::{CgroupFiles, Controller, amount};
+use super::{CgroupFiles, Controller, amount, job};
 use crate::plan::ResourceLimits;
 
 /// The weight per CPU, in cgroups v1 and v2.
@@ -45,8 +46,13 @@ impl Controller for Cpu {
     ) -> Result<(), Error> {
         let Some(cpu) = group.controller_of::<CpuController>() else { return Ok(()) };
         let version = usize::from(group.v2());
+        // A preemptible job needs its CPUs most while it saves its work, beside the task that it gives way to.
+        let is_job = || {
+            group.controller_of::<MemController>().is_some_and(|memory| job::profile(memory.path()).is_some())
+        };
         let is_low = self.revocable_is_low
-            && resources.iter().any(|resource| resource.name == "cpus" && resource.revocable.is_some());
+            && resources.iter().any(|resource| resource.name == "cpus" && resource.revocable.is_some())
+            && !is_job();
         cpu.set_shares(weight(resources, version, is_low))?;
         let quota = match limits.cpus {
             // -1 removes any previous quota.

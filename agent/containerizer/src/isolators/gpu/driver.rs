@@ -33,6 +33,8 @@ pub(super) struct Gpu {
     pub(super) cuda_id: String,
     /// Such as `a100`.
     pub(super) model: Option<String>,
+    /// `None` if the driver does not say, as for a GPU that uses the machine's memory.
+    pub(super) memory_mib: Option<u64>,
     /// `/dev/nvidiaN`, and the nodes that a CDI specification adds.
     pub(super) nodes: Vec<Node>,
 }
@@ -130,6 +132,7 @@ fn query(nvml: &Nvml, index: u32) -> Result<Gpu, Fault> {
         // CUDA's own indices depend on which devices a process can open.
         cuda_id: device.uuid().unwrap_or_else(|_| index.to_string()),
         model: device.name().ok().and_then(|name| model_of(&name)),
+        memory_mib: device.memory_info().ok().map(|memory| memory.total >> 20),
         nodes: vec![nodes::ensure_gpu(minor)?],
     })
 }
@@ -139,19 +142,11 @@ pub(super) fn nvml_path() -> Option<PathBuf> {
     std::env::var_os("MESOS_NVIDIA_LIB").filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
-fn load() -> Result<Nvml, NvmlError> {
+pub(super) fn load() -> Result<Nvml, NvmlError> {
     match nvml_path() {
         Some(path) => Nvml::builder().lib_path(path.as_os_str()).init(),
         None => Nvml::init(),
     }
-}
-
-/// Returns the sum of the utilization of the GPUs with these indices, each from 0 to 1. Blocks.
-pub(super) fn utilization(indices: impl Iterator<Item = u32>) -> Option<f64> {
-    let nvml = load().ok()?;
-    indices
-        .map(|index| Some(f64::from(nvml.device_by_index(index).ok()?.utilization_rates().ok()?.gpu) / 100.0))
-        .sum()
 }
 
 /// Shortens a product name to the form that job scripts use: its first word with a digit, after a series such as RTX.

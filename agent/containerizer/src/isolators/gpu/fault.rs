@@ -32,6 +32,10 @@ pub(super) enum Fault {
     #[error("GPU {0} is not offered: {1}; restart the agent once `nvidia-smi -i {0}` works")]
     Gpu(u32, NvmlError),
     #[error(
+        "GPU {0} has stopped working; `dmesg | grep Xid` says why. It is used again once `nvidia-smi -i {0}` works"
+    )]
+    Broken(u32),
+    #[error(
         "GPU {0} is not offered, because MIG is not supported; run `nvidia-smi -i {0} -mig 0`, and restart the agent"
     )]
     Mig(u32),

@@ -2,27 +2,32 @@
 //!
 //! The devices cgroup enforces the access. It is also the only record of the assignments, which are recovered
 //! from it after an agent restart. An agent without that cgroup keeps the record in files, and tells CUDA which GPUs to use.
-//! Docker containers take their GPUs from the same [`GpuPool`].
+//! A share of a GPU is recovered from the labels of the container's task. Docker containers take their GPUs from the same [`GpuPool`].
 
 mod assignments;
 mod cdi;
 mod driver;
 mod fault;
 mod files;
+mod monitor;
 mod nodes;
 mod pool;
+mod readings;
 mod records;
 mod selection;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use libprocess::Future;
 use mesos_api::built_in::GPUS_VARIABLE;
 use mesos_api::v1::{ContainerId, Resource};
 
+use self::assignments::Demand;
 use self::driver::{Driver, Gpu};
 use self::files::CUDA;
 pub(crate) use self::pool::GpuGrant;
@@ -30,7 +35,7 @@ pub use self::pool::GpuPool;
 pub(super) use self::records::Records;
 pub use self::selection::{Availability, DetectedGpus, GpuError, Settings, detect};
 use super::filesystem_linux::has_image;
-use crate::plan::{ContainerConfig, Isolator, IsolatorError, Mount, Preparation, ResourceLimits};
+use crate::plan::{ContainerConfig, Isolator, IsolatorError, Limitation, Mount, Preparation, ResourceLimits};
 
 /// The isolator's name in `--isolation`.
 pub const NAME: &str = "gpu/nvidia";
@@ -66,8 +71,12 @@ pub(super) struct Gpus {
 
 impl Gpus {
     /// Manages the GPUs that `settings` select, or none if [`Settings::availability`] says that they are unusable. Blocks.
-    pub(super) fn new(settings: &Settings, devices: Arc<dyn Devices>) -> Gpus {
-        Gpus::with_driver(Driver::of_machine(), settings, devices)
+    pub(super) fn new(settings: &Settings, devices: Arc<dyn Devices>) -> io::Result<Gpus> {
+        let isolator = Gpus::with_driver(Driver::of_machine(), settings, devices);
+        if !isolator.pool.gpus.is_empty() {
+            monitor::start(&isolator.pool)?;
+        }
+        Ok(isolator)
     }
 
     fn with_driver(driver: &Driver, settings: &Settings, devices: Arc<dyn Devices>) -> Gpus {
@@ -75,10 +84,10 @@ impl Gpus {
         Gpus { devices, pool: Arc::new(GpuPool::new(gpus, driver)) }
     }
 
-    /// Assigns a container the number of GPUs in its resources.
-    fn assign(&self, container: &ContainerId, resources: &[Resource]) -> Result<(), IsolatorError> {
+    /// Makes a container hold what it demands, and lets it open those devices alone.
+    fn assign(&self, container: &ContainerId, demand: &Demand) -> Result<(), IsolatorError> {
         // No other container may gain a GPU before this one has lost it.
-        let (change, assignments) = self.pool.resize(container, resources)?;
+        let (change, assignments) = self.pool.assign(container, demand)?;
         let held = assignments.held(container);
         let kept = Vec::from_iter(held.iter().copied().filter(|minor| !change.gained.contains(minor)));
         // GPUs can share a node, which the container has while it has one of them.
@@ -139,6 +148,10 @@ impl Isolator for Gpus {
         self.pool.busy(container)
     }
 
+    fn gpu_memory(&self, container: &ContainerId) -> Option<u64> {
+        self.pool.memory(container)
+    }
+
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         // A nested container gets its parent's GPUs through the cgroup.
         if config.id.parent.is_none() {
@@ -147,7 +160,7 @@ impl Isolator for Gpus {
                     self.devices.allow(&config.id, control.number, true)?;
                 }
             }
-            self.assign(&config.id, &config.resources)?;
+            self.assign(&config.id, &Demand::of(&config.resources, config.shared_gpu.as_ref()))?;
         }
         let held = self.pool.held(config.id.root());
         let mut preparation = Preparation::default();
@@ -158,7 +171,28 @@ impl Isolator for Gpus {
             let ids = Vec::from_iter(held.iter().map(|gpu| gpu.cuda_id.as_str())).join(",");
             preparation = preparation.variable("CUDA_VISIBLE_DEVICES", &ids).variable(GPUS_VARIABLE, ids);
         }
+        if let Some(share) = self.pool.assignments().share_of(config.id.root()) {
+            for (name, value) in variables::of(share) {
+                preparation = preparation.variable(name, value);
+            }
+        }
         Ok(preparation)
+    }
+
+    fn isolate(&self, container: &ContainerId, pid: u32) -> Result<(), IsolatorError> {
+        self.pool.watched().first_processes.insert(container.clone(), pid);
+        Ok(())
+    }
+
+    fn resume(&self, config: &ContainerConfig) {
+        self.pool.resume(config);
+        if let Some(pid) = config.recovered_pid {
+            self.pool.watched().first_processes.insert(config.id.clone(), pid);
+        }
+    }
+
+    fn watch(&self, container: &ContainerId) -> Option<Future<Limitation>> {
+        self.pool.watch(container)
     }
 
     fn update(
@@ -167,7 +201,11 @@ impl Isolator for Gpus {
         resources: &[Resource],
         _: ResourceLimits,
     ) -> Result<(), IsolatorError> {
-        if container.parent.is_none() { self.assign(container, resources) } else { Ok(()) }
+        if container.parent.is_some() {
+            return Ok(());
+        }
+        let shared_gpu = self.pool.assignments().share_of(container).map(|share| share.gpu.clone());
+        self.assign(container, &Demand::of(resources, shared_gpu.as_ref()))
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {

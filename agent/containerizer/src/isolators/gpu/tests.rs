@@ -24,6 +24,7 @@ fn driver() -> Driver {
         minor,
         cuda_id: format!("GPU-{minor}"),
         model: None,
+        memory_mib: Some(16_000),
         nodes: vec![node(&minor.to_string(), (MAJOR, minor))],
     };
     Driver {
@@ -81,6 +82,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         trusts_image_users: false,
         team_ids: None,
         is_from_queue: false,
+        shared_gpu: None,
         is_trial: false,
         account: None,
         parent: None,
@@ -215,6 +217,32 @@ fn without_the_cgroup_cuda_is_told_its_gpus_also_after_a_restart_of_the_agent() 
         second.cleanup(&id.into()).unwrap();
     }
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
+fn half_of(number: u32, id: &str) -> ContainerConfig {
+    let sharers = mesos_api::gpus::Sharers::team_of("lab");
+    ContainerConfig { shared_gpu: Some(mesos_api::gpus::SharedGpu { sharers, number }), ..config(id, 0.5) }
+}
+
+#[test]
+fn sharers_get_one_gpu_and_are_told_their_share_also_after_a_restart_of_the_agent() {
+    let directory = tempfile::tempdir().unwrap();
+    let agent = || isolator(Arc::new(Records(directory.path().to_owned())));
+    let first = agent();
+    first.prepare(&config("whole", 1.0)).unwrap();
+    let environment = first.prepare(&half_of(0, "a")).unwrap().environment;
+    assert_eq!(environment["CUDA_VISIBLE_DEVICES"], "GPU-1");
+    assert_eq!(environment["XLA_PYTHON_CLIENT_MEM_FRACTION"], "0.37500");
+
+    let mut second = agent();
+    Arc::get_mut(&mut second.pool).unwrap().release_timeout = Duration::ZERO;
+    second.recover(&["a".into()]).unwrap();
+    second.resume(&half_of(0, "a"));
+    let visible =
+        |config| second.prepare(&config).map(|prepared| prepared.environment["CUDA_VISIBLE_DEVICES"].clone());
+    assert_eq!(visible(half_of(0, "b")).unwrap(), "GPU-1");
+    assert_eq!(visible(half_of(1, "c")).unwrap(), "GPU-0");
+    assert_eq!(visible(half_of(0, "d")).unwrap_err().what, "give d 0.5 of a GPU");
 }
 
 fn settings(devices: Option<&[u32]>, named: Option<usize>) -> Settings {

@@ -180,19 +180,20 @@ fn service(
 
 fn resources(text: &str) -> anyhow::Result<spec::Resources> {
     let all = Resources::parse(text, "*")?;
-    let mut amounts = spec::Resources { cpus: 0.0, mem: 0.0, disk: 0.0, gpus: 0 };
+    let mut amounts = spec::Resources { cpus: 0.0, mem: 0.0, ..spec::Resources::default() };
+    let mut n_gpus = 0;
     for resource in all.to_messages() {
         let amount = crate::change::scalar(&resource);
         match resource.name.as_str() {
             "cpus" => amounts.cpus += amount,
             "mem" => amounts.mem += amount,
             "disk" => amounts.disk += amount,
-            "gpus" if amount.fract() == 0.0 => amounts.gpus += amount as u32,
+            "gpus" if amount.fract() == 0.0 => n_gpus += amount as u32,
             other => bail!("`{other}` in `{text}`: a service has `cpus`, `mem`, `disk` and whole `gpus`"),
         }
     }
     if amounts.cpus == 0.0 || amounts.mem == 0.0 {
         bail!("the resources `{text}` must include `cpus` and `mem`, as in `cpus:0.5;mem:64`");
     }
-    Ok(amounts)
+    Ok(spec::Resources { gpus: mesos_api::gpus::GpuAmount::Whole(n_gpus), ..amounts })
 }

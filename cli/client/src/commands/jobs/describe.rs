@@ -17,6 +17,7 @@ pub(crate) fn state_name(state: State) -> &'static str {
         State::Timeout => "timed out",
         State::NodeFail => "node lost",
         State::OutOfMemory => "out of memory",
+        State::Preempted => "preempted",
     }
 }
 
@@ -48,6 +49,7 @@ pub(crate) fn failure(row: &JobRow) -> String {
         (State::Failed, Exit { signal, .. }, "") => format!("signal {signal}"),
         (State::Failed, _, message) => message.to_owned(),
         (state, _, "") => state_name(state).to_owned(),
+        (State::Preempted, _, message) => message.to_owned(),
         (state, _, message) => format!("{}: {message}", state_name(state)),
     }
 }
@@ -100,8 +102,18 @@ pub fn status(row: &JobRow) -> String {
         State::Pending => format!("is {}", pending(row)),
         State::Running | State::Completing => format!("is {} on {}", state_name(row.state), hosts(row)),
         State::Completed => format!("succeeded on {}", hosts(row)),
-        State::Cancelled => format!("was {}", failure(row)),
+        State::Cancelled | State::Preempted => format!("was {}", failure(row)),
         _ => format!("failed: {}", failure(row)),
+    }
+}
+
+/// Returns a sentence on whom the row's previous attempt gave way to, to follow its [`status`], or else nothing.
+pub(crate) fn preemption(row: &JobRow) -> String {
+    match &row.previous {
+        Some(previous) if previous.state == State::Preempted => {
+            format!(". Its last attempt was {}", failure(previous))
+        }
+        _ => String::new(),
     }
 }
 

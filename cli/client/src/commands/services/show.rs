@@ -67,7 +67,8 @@ pub(crate) fn service(services: &Services, id: &str, is_json: bool) -> anyhow::R
         (detail, services.stack(id, None)?);
     let instances: Vec<_> = instances.into_iter().map(instance).collect();
     let last_failure = last_failure.map(|it| format!("{}, on {}: {}", ago(it.at), it.host, it.message));
-    print(&facts(&row, &stack, last_failure));
+    let gpu_usage = crate::gpu_usage::current(&services.client, &[("service", id)]);
+    print(&facts(&row, &stack, last_failure, gpu_usage));
     if !instances.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "SPEC", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&instances)));
@@ -99,7 +100,12 @@ fn ago(time: Timestamp) -> String {
         .map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
-fn facts(row: &ServiceRow, stack: &StackStatus, last_failure: Option<String>) -> String {
+fn facts(
+    row: &ServiceRow,
+    stack: &StackStatus,
+    last_failure: Option<String>,
+    gpu_usage: Option<String>,
+) -> String {
     let status = stack.services.get(&row.id);
     let mut facts = vec![
         ("service", row.id.clone()),
@@ -108,6 +114,7 @@ fn facts(row: &ServiceRow, stack: &StackStatus, last_failure: Option<String>) ->
         ("runs", row.runs.clone()),
         ("per instance", format!("cpus {}, {}", number(row.cpus), megabytes(row.mem))),
     ];
+    facts.extend(gpu_usage.map(|usage| ("GPU usage", usage)));
     facts.extend((stack.id != row.id).then(|| ("stack", stack.id.clone())));
     facts.extend(status.into_iter().flat_map(|it| &it.urls).map(|it| ("URL", it.clone())));
     facts.extend(status.and_then(|it| it.digest.clone()).map(|it| ("digest", it)));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgAction, Args, ValueEnum};
+use mesos_api::gpus::GpuAmount;
 use mesos_auth::directory::secrets::SecretName;
 use mesos_batch_api::{
     Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
@@ -106,11 +107,15 @@ pub(crate) struct SubmitFlags {
     /// How many times a task that fails is run again.
     #[arg(long = "retries", value_name = "N", default_value_t = 0)]
     retries: u32,
+    /// Use whatever is idle, also beyond your limit. The job gives way to all other work: it gets SIGTERM and a grace period, its
+    /// outputs are saved, and it is queued again without using a retry.
+    #[arg(long = "preemptible", conflicts_with = "tty")]
+    preemptible: bool,
     /// Kill a task whose node loses contact with the masters for a minute, so that it never overlaps with its next attempt.
     #[arg(long = "at-most-once")]
     at_most_once: bool,
-    /// Resources for each task on each node. --cpus, --mem, --disk and --gpus take precedence. Without `mem`, 128 MB are
-    /// reserved for each CPU, and memory is not limited.
+    /// Resources for each task on each node. --cpus, --mem, --disk and --gpus take precedence. Without `mem`, the job gets
+    /// its partition's default. If there is none, 128 MB are reserved for each CPU, and memory is not limited.
     #[arg(long = "resources", default_value = "cpus:1")]
     resources: String,
     #[command(flatten)]
@@ -201,6 +206,7 @@ impl SubmitFlags {
             time_limit_secs: self.time.map(whole_secs),
             retries: self.retries,
             at_most_once: self.at_most_once,
+            preemptible: self.preemptible,
             is_held: self.hold,
             ..JobSpec::default()
         };
@@ -309,15 +315,22 @@ impl SubmitFlags {
             features: self.gpu_type.iter().map(|it| vec![format!("gpu:{it}")]).collect(),
             ..Request::default()
         };
-        for resource in self.task.resources(&self.resources)?.to_unreserved().to_messages() {
+        for resource in self.task.resources_but_gpus(&self.resources)?.to_unreserved().to_messages() {
             match (&*resource.name, resource.scalar.map(|it| it.value)) {
                 (name, None) => bail!(CommandError::Usage(format!("--resources: `{name}` must be a number"))),
                 ("cpus", cpus) => request.cpus_per_task = cpus,
                 ("mem", Some(mib)) => request.memory = Some(Memory::PerNode(mib.ceil() as u64)),
                 ("gpus", Some(n)) if n.fract() == 0.0 => request.gpus = Some(Gpus::PerNode(n as u32)),
-                ("gpus", _) => bail!(CommandError::Usage("--resources: gpus must be an integer".to_owned())),
+                ("gpus", _) => bail!(CommandError::Usage(
+                    "--resources: gpus must be an integer; for a share, pass --gpus".to_owned()
+                )),
                 (name, Some(amount)) => _ = request.other.insert(name.to_owned(), amount),
             }
+        }
+        match self.task.gpus {
+            None | Some(GpuAmount::NONE) => {}
+            Some(GpuAmount::Whole(count)) => request.gpus = Some(Gpus::PerNode(count)),
+            Some(GpuAmount::Share(share)) => request.gpus = Some(Gpus::Share(share)),
         }
         if self.gpu_type.is_some() && request.gpus.is_none() {
             bail!(CommandError::Usage("--gpu-type needs --gpus".to_owned()));

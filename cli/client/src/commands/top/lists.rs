@@ -1,6 +1,8 @@
 //! Columns and sort orders of the lists in `mesos top`.
 
-use mesos_api::views::AgentRow;
+use std::collections::BTreeMap;
+
+use mesos_api::views::{AgentRow, TaskRow};
 
 use crate::client::Client;
 use crate::lists::{self, FRAMEWORKS, Object, ROLES, TASKS, ViewRow, amount, column, fields, or_empty};
@@ -8,6 +10,8 @@ use crate::output::number;
 
 const BAR: usize = 10;
 const ROWS_MAX: usize = 500;
+/// The usage of each task takes a request.
+const GPU_TASKS_MAX: usize = 64;
 
 pub(crate) struct List {
     pub view: &'static str,
@@ -43,6 +47,27 @@ fn fetch<R: ViewRow>(
     Ok(Table::of(list, &client.page(list.view, filter, sort, ROWS_MAX)?.rows))
 }
 
+/// Lists the tasks, with a column for the usage of GPUs if any task has some.
+fn tasks(client: &Client, filter: &str, sort: &str) -> anyhow::Result<Table> {
+    let rows: Vec<TaskRow<'static>> = client.page(TASKS.view, filter, sort, ROWS_MAX)?.rows;
+    let mut table = Table::of(&TASKS, &rows);
+    let is_on_gpu = |row: &TaskRow<'_>| row.gpus > Some(0.0) && row.state == "running";
+    let with_gpus = rows.iter().enumerate().filter(|(_, row)| is_on_gpu(row)).take(GPU_TASKS_MAX);
+    let usage_of = |row: &TaskRow<'_>| {
+        crate::gpu_usage::current(client, &[("task", &row.id), ("framework", &row.framework_id)])
+    };
+    let mut usages = BTreeMap::from_iter(with_gpus.filter_map(|(index, row)| Some((index, usage_of(row)?))));
+    if !usages.is_empty() {
+        // The last column is a text of any length.
+        let column = table.heads.len() - 1;
+        table.heads.insert(column, "GPU USAGE".to_owned());
+        for (index, (cells, _)) in table.rows.iter_mut().enumerate() {
+            cells.insert(column, usages.remove(&index).unwrap_or_default());
+        }
+    }
+    Ok(table)
+}
+
 pub(crate) static AGENTS: lists::List<AgentRow<'static>> = lists::List {
     columns: &[
         column("HOST", |row| or_empty(&row.host)),
@@ -57,7 +82,7 @@ pub(crate) static AGENTS: lists::List<AgentRow<'static>> = lists::List {
 #[rustfmt::skip]
 pub(crate) static LISTS: [List; 4] = [
     List { view: "agents", orders: &["host", "-tasks", "-cpus_used", "-mem_used", "state"], fetch: |it, filter, sort| fetch(&AGENTS, it, filter, sort) },
-    List { view: "tasks", orders: &["-since", "name", "-cpus", "-mem", "framework"], fetch: |it, filter, sort| fetch(&TASKS, it, filter, sort) },
+    List { view: "tasks", orders: &["-since", "name", "-cpus", "-mem", "framework"], fetch: tasks },
     List { view: "frameworks", orders: &["name", "-tasks", "-cpus", "-share", "state"], fetch: |it, filter, sort| fetch(&FRAMEWORKS, it, filter, sort) },
     List { view: "roles", orders: &["name", "-share", "-weight"], fetch: |it, filter, sort| fetch(&ROLES, it, filter, sort) },
 ];

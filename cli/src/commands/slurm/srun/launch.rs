@@ -1,14 +1,13 @@
 //! Decides the environment, the GPUs and the streams of each rank.
 
-use std::io::Read;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use mesos_batch_api::environment::{self, fold_counts};
 use mesos_batch_api::protocol::Allocation;
-use mesos_batch_api::{FilenameContext, Gpus, Output, hostlist};
-use mesos_batch_worker::steps::{Contact, Grant, NodeLaunch, RankSpec, Sink, Source, StepNode};
+use mesos_batch_api::{FilenameContext, Gpus, Mpi, Output, hostlist};
+use mesos_batch_worker::steps::{Contact, Grant, NodeLaunch, RankSpec, Sink, Source, StepNode, World};
 use mesos_slurm::Environment;
 use mesos_slurm::options::Options;
 
@@ -81,8 +80,8 @@ impl<'a> Launcher<'a> {
         Ok(Launcher { options, allocation, grant, directory, n_ranks, redirects })
     }
 
-    /// Returns one launch for each node of the step. `own_ip` is the address at which the nodes see `srun`.
-    pub(super) fn launches(&self, own_ip: IpAddr) -> anyhow::Result<Vec<NodeLaunch>> {
+    /// Returns one launch for each node of the step. `own` is the address at which the nodes see `srun`.
+    pub(super) fn launches(&self, own: SocketAddr) -> anyhow::Result<Vec<NodeLaunch>> {
         let program = submitter::program()?;
         let mut common = NodeLaunch {
             step: self.grant.id,
@@ -95,7 +94,9 @@ impl<'a> Launcher<'a> {
             is_line_buffered: self.n_ranks > 1 && !self.options.is_unbuffered,
             ..Default::default()
         };
-        common.env.push(variable("LAUNCH_NODE_IPADDR", own_ip));
+        common.env.extend(["LAUNCH_NODE_IPADDR", "SRUN_COMM_HOST"].map(|name| variable(name, own.ip())));
+        common.env.extend(["SRUN_COMM_PORT", "STEP_LAUNCHER_PORT"].map(|name| variable(name, own.port())));
+        common.env.extend(program.umask.map(|mask| variable("UMASK", format!("{mask:04o}"))));
         let mut launches: Vec<_> = self
             .grant
             .nodes
@@ -116,8 +117,21 @@ impl<'a> Launcher<'a> {
         }
         for (place, launch) in launches.iter_mut().enumerate() {
             launch.env.extend(self.node_variables(place, &launch.ranks));
+            launch.world = self.world(place);
         }
         Ok(launches)
+    }
+
+    fn world(&self, node: usize) -> Option<World> {
+        let attempt = &self.allocation.attempt;
+        (self.options.mpi != Mpi::None).then(|| World {
+            mpi: self.options.mpi,
+            // Open MPI derives the names of its files and its shared memory from it.
+            name: format!("slurm.pmix.{}.{}.{}", attempt.raw_id, attempt.restarts, self.grant.id),
+            hosts: self.grant.nodes.iter().map(|node| self.host(node).to_owned()).collect(),
+            node_of_rank: self.distribution().into_iter().map(|(place, _)| place).collect(),
+            node,
+        })
     }
 
     /// Returns, for each rank, the index of its node in the step and its local rank there.
@@ -175,6 +189,7 @@ impl<'a> Launcher<'a> {
     /// Within a job, the script's changes to the job's variables are kept.
     fn environment(&self, own: Environment) -> anyhow::Result<Vec<(String, String)>> {
         let mut inherited = self.options.export.apply(own);
+        inherited.retain(|name, _| !environment::describes_mpi_rank(name));
         submission::set_default_tmpdir(&mut inherited);
         if self.options.chdir.is_some() {
             inherited.insert("PWD".to_owned(), submitter::path_text(&self.directory)?);
@@ -262,29 +277,12 @@ impl<'a> Launcher<'a> {
                 self.n_ranks
             )
         };
-        let mpi =
-            || "without PMI, these ranks cannot find each other; start MPI programs with mpirun".to_owned();
-        self.exceeds_tasks_per_node().then(tasks).into_iter().chain(self.lacks_pmi().then(mpi))
+        self.exceeds_tasks_per_node().then(tasks).into_iter()
     }
 
     fn exceeds_tasks_per_node(&self) -> bool {
         let limit = self.options.spec.request.tasks_per_node.unwrap_or(u32::MAX);
         self.grant.nodes.iter().all(|node| node.tasks > limit)
-    }
-
-    /// Returns whether several ranks run a program, given by its path, that links to MPICH. Without PMI, each of them
-    /// would silently be a world of its own.
-    fn lacks_pmi(&self) -> bool {
-        const LIBRARY: &[u8] = b"\0libmpich.so";
-        // Linkers put the names of libraries near the start.
-        const HEAD_BYTES: u64 = 64 << 10;
-        let (program, mut head) = (self.directory.join(&self.options.command[0]), Vec::new());
-        self.n_ranks > 1
-            && program.is_file()
-            && std::fs::File::open(program)
-                .and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head))
-                .is_ok()
-            && head.windows(LIBRARY.len()).any(|it| it == LIBRARY)
     }
 }
 

@@ -101,7 +101,7 @@ impl Srun<'_> {
         }
 
         let launcher = Launcher::new(self.options, allocation, &step.grant)?;
-        let launches = launcher.launches(step.local_ip())?;
+        let launches = launcher.launches(step.local_address())?;
         launcher.warnings().for_each(|warning| self.notices.warn(format_args!("Warning: {warning}")));
         let exits = Arc::new(Exits::default());
         let (console, input, events) = Console::open(&launcher, self.notices, exits.clone())?;
@@ -127,19 +127,21 @@ impl Srun<'_> {
         }
     }
 
-    /// Waits for `--time` or `--wait` to expire, or for a failure with `--kill-on-bad-exit`.
-    async fn limit(&self, step: u32, exits: &Exits) {
+    /// Waits for `--time` or `--wait` to expire, or for a failure with `--kill-on-bad-exit`. Returns what terminates the ranks.
+    async fn limit(&self, step: u32, exits: &Exits) -> Control {
         let stragglers = async {
             exits.any.notified().await;
             after(self.options.wait_secs).await;
         };
-        let cause = tokio::select! {
-            () = after(self.options.spec.time_limit_secs), if !self.owns_job => "TIME LIMIT",
-            () = stragglers => "--wait",
-            () = exits.failure.notified(), if self.options.kills_on_bad_exit => "TASK FAILURE",
+        let terminate = Control::Signal(SIGTERM);
+        let (cause, control) = tokio::select! {
+            () = after(self.options.spec.time_limit_secs), if !self.owns_job => ("TIME LIMIT", Control::TimeLimit),
+            () = stragglers => ("--wait", terminate),
+            () = exits.failure.notified(), if self.options.kills_on_bad_exit => ("TASK FAILURE", terminate),
         };
         let job = self.client.allocation().attempt.raw_id;
         self.notices.warn(format_args!("error: *** STEP {job}.{step} CANCELLED DUE TO {cause} ***"));
+        control
     }
 
     /// Forwards signals. The ranks are killed by two SIGINTs within a second, or if they outlast a grace period after
@@ -148,7 +150,7 @@ impl Srun<'_> {
         &self,
         mut signals: Signals,
         controls: &broadcast::Sender<Control>,
-        limit: impl Future<Output = ()>,
+        limit: impl Future<Output = Control>,
     ) {
         // Sending fails only once all ranks have exited.
         let send = |control| _ = controls.send(control);
@@ -175,10 +177,12 @@ impl Srun<'_> {
         };
         let overdue = async {
             tokio::select! {
-                () = limit => send(Control::Signal(SIGTERM)),
+                control = limit => send(control),
                 () = terminating.notified() => {}
             }
-            sleep(GRACE_PERIOD).await;
+            let of_preemption =
+                Duration::from_secs(self.client.allocation().job.spec.grace_secs.unwrap_or(0));
+            sleep(GRACE_PERIOD.max(of_preemption)).await;
         };
         tokio::select! {
             () = forward => {}

@@ -39,6 +39,8 @@ pub(super) fn within(
     if let Some(warning) = unused_nodes_warning(own.nodes.or(nodes_max), tasks) {
         notices.info(warning);
     }
+    // A job's share is not divided among its steps.
+    let of_step = own.gpus.clone().filter(|gpus| !matches!(gpus, Gpus::Share(_)));
     Ok(StepRequest {
         name: name(options),
         nodes,
@@ -46,7 +48,7 @@ pub(super) fn within(
         tasks,
         tasks_per_node: own.tasks_per_node.or((tasks.is_none() && own.cpus_per_task.is_none()).then_some(1)),
         cpus_per_task: own.cpus_per_task,
-        gpus: own.gpus.clone().or_else(|| of_job.gpus.clone().filter(|it| matches!(it, Gpus::PerTask(_)))),
+        gpus: of_step.or_else(|| of_job.gpus.clone().filter(|it| matches!(it, Gpus::PerTask(_)))),
         required_nodes: own.required_nodes.clone(),
         excluded_nodes: skipped.map(|node| &node.host).chain(&own.excluded_nodes).cloned().collect(),
         is_exact: !options.is_whole && (options.is_exact || own.is_exclusive || own.cpus_per_task.is_some()),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use mesos_api::gpus::GpuShare;
 use mesos_api::process_options::FileAccess;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,11 @@ pub struct Extensions {
     pub(super) process: Process,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) volumes: BTreeMap<String, VolumeMount>,
+    /// Counts only while the app has one GPU.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) gpu_share: Option<GpuShare>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) shares_gpu_in_stack: bool,
 }
 
 /// Defines a struct that is one of `spec` with its keys in camel case, and the conversions between the two.

@@ -33,7 +33,7 @@ impl App {
             cpus: resources.cpus,
             mem: resources.mem,
             disk: resources.disk,
-            gpus: resources.gpus,
+            gpus: resources.gpus.n_devices(),
             resource_limits: limits(template),
             instances: spec.instances,
             env: process.env.clone(),
@@ -292,6 +292,11 @@ fn extensions(spec: &ServiceSpec) -> Extensions {
     let schedule = spec.mode.schedule().cloned();
     Extensions {
         update: spec.update.rollout.map(Into::into),
+        gpu_share: match spec.template.resources.gpus {
+            mesos_api::gpus::GpuAmount::Share(share) => Some(share),
+            mesos_api::gpus::GpuAmount::Whole(_) => None,
+        },
+        shares_gpu_in_stack: spec.template.resources.shares_gpu_in_stack,
         image: image.as_ref().and_then(|it| match it.mode {
             ImageMode::Pinned { health_check } => {
                 Some(extensions::ImageSettings { health_check: health_check.map(Into::into) })

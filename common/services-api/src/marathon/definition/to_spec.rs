@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use mesos_api::gpus::GpuAmount;
+
 use super::checks::{self, CheckTarget};
 use super::extensions::converted;
 use super::parts::{self, PortDefinition, PortMapping};
@@ -90,10 +92,20 @@ impl App {
             path: it.dest_path.clone(),
         };
         refuse_if(self.readiness_checks.len() > 1, "/readinessChecks", "must have at most one element")?;
+        let (gpus, shares_gpu_in_stack) = match self.extensions.gpu_share {
+            Some(share) if self.gpus == 1 => (GpuAmount::Share(share), self.extensions.shares_gpu_in_stack),
+            _ => (GpuAmount::Whole(self.gpus), false),
+        };
         Ok(TaskTemplate {
             image: self.image()?,
             process: self.process()?,
-            resources: Resources { cpus: self.cpus, mem: self.mem, disk: self.disk, gpus: self.gpus },
+            resources: Resources {
+                cpus: self.cpus,
+                mem: self.mem,
+                disk: self.disk,
+                gpus,
+                shares_gpu_in_stack,
+            },
             limits: self.limits()?,
             role: self.role.clone(),
             accepted_roles: self.accepted_resource_roles.clone(),
@@ -235,7 +247,7 @@ impl App {
             ipc: linux.ipc_info.map(ipc).transpose()?,
             executor: (!matches!(&*self.executor, "" | "//cmd")).then(|| Executor {
                 command: self.executor.clone(),
-                resources: Resources { cpus, mem, disk, gpus: 0 },
+                resources: Resources { cpus, mem, disk, ..Resources::default() },
             }),
         })
     }

@@ -144,10 +144,21 @@ impl Validator<'_> {
                 "needs the bridge as the service's only network",
             );
         }
+        // An instance keeps its reservation while it is down, but not its place on a shared GPU.
+        let has_share = matches!(self.spec.template.resources.gpus, mesos_api::gpus::GpuAmount::Share(_));
+        self.reject_if(
+            has_share && self.spec.template.has_persistent_volumes(),
+            "/template/resources/gpus",
+            "must be whole for a service with a volume for each instance",
+        );
         if let Some(executor) = &process.executor {
             let path = format!("{PROCESS}/executor");
             self.amounts(executor.resources, &format!("{path}/resources"));
-            self.reject_if(executor.resources.gpus > 0, format_args!("{path}/resources/gpus"), "must be 0");
+            self.reject_if(
+                !executor.resources.gpus.is_none(),
+                format_args!("{path}/resources/gpus"),
+                "must be 0",
+            );
             let is_path = executor.command.contains('/') && executor.command != "//cmd";
             self.reject_if(!is_path, &path, "must be the path of a program");
         }
@@ -162,7 +173,7 @@ impl Validator<'_> {
             "must not be empty",
         );
         self.reject_if(
-            in_docker && self.spec.template.resources.gpus > 0,
+            in_docker && !self.spec.template.resources.gpus.is_none(),
             "/template/resources/gpus",
             "are not available in Docker Engine",
         );

@@ -18,7 +18,7 @@ mod table;
 
 pub use export::Export;
 pub use gpu_bind::GpuBind;
-use mesos_batch_api::{JobId, JobSpec, Origin, Warning};
+use mesos_batch_api::{JobId, JobSpec, Mpi, Origin, Warning};
 use resources::{PerGpu, SetBySource};
 pub use script::{ScriptError, check_script};
 use table::{BATCH_VARIABLES, JOB_VARIABLES, SALLOC, SBATCH, SRUN, STEP_VARIABLES};
@@ -91,6 +91,8 @@ pub struct Options {
     pub is_cyclic: bool,
     /// `--cpu-bind=none`.
     pub is_unbound: bool,
+    /// `--mpi`.
+    pub mpi: Mpi,
     /// `--gpu-bind`.
     pub gpu_bind: Option<GpuBind>,
     // These two are checked last, so that the command line can override a directive meant for another cluster.

@@ -2,6 +2,8 @@
 
 use std::mem::discriminant;
 
+use mesos_api::gpus::{GpuShare, ONE_GPU};
+use mesos_api::resources::Scalar;
 use mesos_batch_api::{Gpus, Memory, Request};
 
 use super::Options;
@@ -14,6 +16,8 @@ use crate::values::{list, number, positive};
 pub(super) struct SetBySource {
     memory: bool,
     gpus_per_task: bool,
+    gpus: bool,
+    shards: bool,
 }
 
 /// Options that become part of the [`Request`] once the number of GPUs is known.
@@ -50,6 +54,8 @@ impl Options {
     pub(super) fn set_gpus(&mut self, text: &str, kind: fn(u32) -> Gpus) -> Result<(), ValueError> {
         let (model, count) = text.split_once(':').map_or((None, text), |it| (Some(it.0), it.1));
         let count = number(count)?;
+        self.set_by_source.gpus = true;
+        self.refuse_gpus_with_shards()?;
         let is_per_task = matches!(kind(count), Gpus::PerTask(_));
         // Scripts often state the total beside --gpus-per-task, which also binds the GPUs to the tasks.
         if is_per_task || !self.set_by_source.gpus_per_task {
@@ -63,7 +69,7 @@ impl Options {
         Ok(())
     }
 
-    /// Parses a list of `NAME[:TYPE][:COUNT]`. Names other than `gpu` are scalar resources of the agents.
+    /// Parses a list of `NAME[:TYPE][:COUNT]`. Names other than `gpu` and `shard` are scalar resources of the agents.
     pub(super) fn set_gres(&mut self, text: &str) -> Result<(), ValueError> {
         for item in list(text)? {
             match item.split_once(':').unwrap_or((&item, "1")) {
@@ -72,9 +78,33 @@ impl Options {
                     self.set_gpus(rest, Gpus::PerNode)?
                 }
                 ("gpu", model) => self.set_gpus(&format!("{model}:1"), Gpus::PerNode)?,
+                ("shard", rest) => self.set_shards(rest)?,
                 (name, count) => self.set_scalar(name, number(count)?)?,
             }
         }
+        Ok(())
+    }
+
+    fn refuse_gpus_with_shards(&self) -> Result<(), ValueError> {
+        let SetBySource { gpus, shards, .. } = self.set_by_source;
+        if gpus && shards { Err(Expected("either GPUs or shards, but not both")) } else { Ok(()) }
+    }
+
+    /// Parses `[TYPE:]COUNT`.
+    fn set_shards(&mut self, text: &str) -> Result<(), ValueError> {
+        self.set_by_source.shards = true;
+        self.refuse_gpus_with_shards()?;
+        let (model, count) = text.split_once(':').map_or((None, text), |(model, count)| (Some(model), count));
+        self.spec.request.gpus = match number(count)? {
+            0 => None,
+            Gpus::SHARDS => Some(Gpus::PerNode(1)),
+            count @ ..Gpus::SHARDS => {
+                let fraction = Scalar::from_thousandths(ONE_GPU.thousandths() * count / Gpus::SHARDS);
+                Some(Gpus::Share(GpuShare::Fraction(fraction)))
+            }
+            _ => return Err(Expected("at most 8 shards, which are one GPU")),
+        };
+        self.per_gpu.model = model.map(str::to_owned).or(self.per_gpu.model.take());
         Ok(())
     }
 
@@ -100,6 +130,7 @@ impl PerGpu {
             Some(Gpus::Total(count)) => count,
             Some(Gpus::PerNode(count)) => count.saturating_mul(nodes),
             Some(Gpus::PerTask(count)) => count.saturating_mul(tasks(request)),
+            Some(Gpus::Share(_)) => nodes,
             None if self.tasks.or(self.cpus).is_none() && self.mem_mib.is_none() => return Ok(()),
             None => {
                 return Err(UsageError::Incomplete(

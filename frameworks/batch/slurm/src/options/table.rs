@@ -2,7 +2,7 @@
 //!
 //! An option is implemented, listed in `--help` as having no effect, or refused by name.
 
-use mesos_batch_api::{Gpus, Memory, hostlist};
+use mesos_batch_api::{Gpus, Memory, Mpi, hostlist};
 
 use super::{Export, GpuBind, Options};
 use crate::ValueError::{self, Expected};
@@ -56,9 +56,10 @@ pub(super) const SALLOC: Syntax<Options> = Syntax {
 const JOB: &[Flag<Options>] = &[
     Flag("-J --job-name=NAME", "name of the job", |o, v| set(&mut o.spec.name, v.into())),
     Flag("-t --time=TIME", "time limit: M, M:S, H:M:S or D-H[:M[:S]]", |o, v| set(&mut o.spec.time_limit_secs, time::limit(v)?)),
-    Flag("--signal=[B:]SIGNAL[@SECS]", "signal the tasks (B: the script) before the limit", |o, v| set(&mut o.warning, Some(warning(v)?))),
+    Flag("--signal=[B:]SIGNAL[@SECS]", "signal the tasks (B: the script) before the limit, and at a preemption", |o, v| set(&mut o.warning, Some(warning(v)?))),
     Flag("-d --dependency=TYPE:ID", "wait for other jobs, as in afterok:12", |o, v| set(&mut o.dependency, v.into())),
     Flag("-b --begin=TIME", "earliest start, as in now+1hour", |o, v| set(&mut o.spec.begin, Some(o.clock.parse_future(v)?))),
+    Flag("--preemptible", "use what is idle, and give way to other work", |o, _| set(&mut o.spec.preemptible, true)),
     Flag("-H --hold", "wait for `scontrol release`", |o, _| set(&mut o.spec.is_held, true)),
     Flag("--nice[=N]", "lower the priority, by default by 100", |o, v| set(&mut o.spec.nice, number(&or(v, "100"))?)),
     Flag("-D --chdir=DIR", "working directory", |o, v| set(&mut o.chdir, Some(v.into()))),
@@ -79,7 +80,7 @@ const RESOURCES: &[Flag<Options>] = &[
     Flag("--mem=SIZE", "memory on each node, in MiB or with a unit", |o, v| o.set_memory(Memory::PerNode(mebibytes(v)?))),
     Flag("--mem-per-cpu=SIZE", "memory for each CPU", |o, v| o.set_memory(Memory::PerCpu(mebibytes(v)?))),
     Flag("--tmp=SIZE", "disk space on each node", |o, v| o.set_scalar("disk", mebibytes(v)?)),
-    Flag("--gres=NAME[:TYPE][:N]", "GPUs or other resources on each node", Options::set_gres),
+    Flag("--gres=NAME[:TYPE][:N]", "GPUs, `shard`s (eighths of a GPU) or other resources on each node", Options::set_gres),
     Flag("-G --gpus=[TYPE:]N", "GPUs in total", |o, v| o.set_gpus(v, Gpus::Total)),
     Flag("--gpus-per-node=[TYPE:]N", "GPUs on each node", |o, v| o.set_gpus(v, Gpus::PerNode)),
     Flag("--gpus-per-task=[TYPE:]N", "GPUs for each task", |o, v| o.set_gpus(v, Gpus::PerTask)),
@@ -111,7 +112,7 @@ const BATCH: &[Flag<Options>] = &[
     Flag("-a --array=INDICES[%N]", "job array such as 0-9, with at most N running", |o, v| set(&mut o.array, Some(v.into()))),
     Flag("--parsable", "print only the job ID", |o, _| set(&mut o.is_parsable, true)),
     Flag("-W --wait", "wait for the job, and exit with its code", |o, _| set(&mut o.waits, true)),
-    Flag("--requeue", "run again after the loss of a node (default)", |o, _| set(&mut o.spec.no_requeue, false)),
+    Flag("--requeue", "run again after the loss of a node or a preemption (default)", |o, _| set(&mut o.spec.no_requeue, false)),
     Flag("--at-most-once", "stop when the node loses the masters, so that no two attempts overlap", |o, _| set(&mut o.spec.at_most_once, true)),
     Flag("--no-requeue", "never run again", |o, _| set(&mut o.spec.no_requeue, true)),
     Flag("--kill-on-invalid-dep=yes|no", "cancel if a dependency fails", |o, v| set(&mut o.spec.cancels_on_failed_dependency, yes_or_no(v)?)),
@@ -134,7 +135,7 @@ const STEP: &[Flag<Options>] = &[
     Flag("--pty", "give rank 0 a terminal", |o, _| set(&mut o.has_pty, true)),
     Flag("-K --kill-on-bad-exit[=0|1]", "kill all tasks if one fails", |o, v| set(&mut o.kills_on_bad_exit, yes_or_no(v)?)),
     Flag("-W --wait=SECS", "kill all tasks this long after one exits", |o, v| set(&mut o.wait_secs, Some(secs(v)?).filter(|it| *it > 0))),
-    Flag("--mpi=none", "there is no PMI; use mpirun", |_, v| require(v == "none", "none; use mpirun to start MPI programs")),
+    Flag("--mpi=pmi2|pmix|none", "how MPI tasks find each other; by default, either way", |o, v| set(&mut o.mpi, mpi(v)?)),
 ];
 
 /// Follow `SBATCH_` or `SALLOC_`.
@@ -201,6 +202,16 @@ fn gres_flags(text: &str) -> Result<(), ValueError> {
         list(text)?.iter().all(|it| known.contains(&it.as_str())),
         "allow-task-sharing, disable-binding or enforce-binding",
     )
+}
+
+fn mpi(text: &str) -> Result<Mpi, ValueError> {
+    match text {
+        "none" => Ok(Mpi::None),
+        "pmi2" => Ok(Mpi::Pmi),
+        // Slurm names its plugins after the versions of the library.
+        _ if text == "pmix" || text.starts_with("pmix_v") => Ok(Mpi::Pmix),
+        _ => Err(Expected("pmi2, pmix or none")),
+    }
 }
 
 fn secs(text: &str) -> Result<u64, ValueError> {

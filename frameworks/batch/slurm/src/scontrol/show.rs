@@ -63,8 +63,17 @@ pub fn partition(cluster: &ClusterView, partition: &Partition, is_one_line: bool
             partition.max_time_secs.map_or("UNLIMITED".to_owned(), duration)
         ),
         format!("Nodes={}", or_null(&hostlist::fold(nodes.iter().map(Node::host)))),
+        format!(
+            "GraceTime={} PreemptMode={}",
+            partition.grace_secs.unwrap_or(Partition::GRACE_SECS_DEFAULT),
+            if partition.is_preemptible { "REQUEUE" } else { "OFF" }
+        ),
         format!("State=UP TotalCPUs={cpus} TotalNodes={}", nodes.len()),
-        format!("DefMemPerCPU={DEFAULT_MEM_PER_CPU} MaxMemPerNode=UNLIMITED"),
+        format!(
+            "DefMemPerCPU={} MaxMemPerNode={}",
+            partition.default_mem_per_cpu_mib.unwrap_or(DEFAULT_MEM_PER_CPU),
+            partition.max_mem_mib.map_or("UNLIMITED".to_owned(), |mib| mib.to_string())
+        ),
         format!("TRES=cpu={cpus},mem={mem}M,node={}{gpus}", nodes.len()),
     ];
     block(&lines, is_one_line)
@@ -78,7 +87,7 @@ pub fn config(cluster: &ClusterView, clock: Clock) -> String {
         // An exclusive bound on the indices.
         ("MaxArraySize", cluster.array_size_max.saturating_add(1).to_string()),
         ("MinJobAge", format!("{MIN_JOB_AGE_SECS} sec")),
-        ("MpiDefault", "none".to_owned()),
+        ("MpiDefault", "pmi2,pmix".to_owned()),
         ("SchedulerType", "sched/backfill".to_owned()),
         ("SLURM_VERSION", VERSION.to_owned()),
     ];
@@ -101,7 +110,7 @@ fn status(record: &Record) -> Vec<String> {
     let time = |time| record.clock.format(time, "Unknown");
     let [requeue, batch] = [!spec.no_requeue, spec.origin != Origin::Interactive].map(u8::from);
     // Unlike sacct, this shows how a terminated script exited.
-    let is_terminated = matches!(row.state, State::Cancelled | State::Timeout);
+    let is_terminated = matches!(row.state, State::Cancelled | State::Timeout | State::Preempted);
     let exit = if is_terminated { exit_code(&row.exit) } else { record.exit_code() };
     let [state, _] = state_names(row.state);
     let (start, end) = (record.actual_or_expected_start(), record.actual_or_expected_end());

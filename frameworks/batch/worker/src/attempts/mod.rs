@@ -49,6 +49,7 @@ impl Cause {
             }
             Cause::Exited(_) | Cause::Error(_) => State::Failed,
             Cause::Terminated(Termination::NodeFail) => State::NodeFail,
+            Cause::Terminated(Termination::Preempted) => State::Preempted,
             Cause::Terminated(_) | Cause::Abandoned => State::Cancelled,
             Cause::TimeLimit => State::Timeout,
         }
@@ -99,6 +100,8 @@ pub struct Attempts {
     warning: Option<Warning>,
     /// Whether the warning tells the command to stop, so that it has not finished whatever its exit status. Slurm's does not.
     is_warning_final: bool,
+    /// `None` unless the job is preemptible.
+    preemption_grace: Option<Duration>,
     time_limit: Option<Duration>,
     endpoints: Vec<Endpoint>,
     received: u64,
@@ -137,6 +140,7 @@ impl Attempts {
             is_follower: launch.node_index > 0,
             warning: launch.program.warning.clone(),
             is_warning_final: launch.job.spec.origin == Origin::Submit,
+            preemption_grace: launch.job.spec.grace_secs.map(Duration::from_secs),
             ..Attempts::default()
         }
     }
@@ -170,7 +174,11 @@ impl Attempts {
         }
         for (sequence, termination) in message.terminations {
             if self.runs(sequence) {
-                let grace = if termination == Termination::Finished { Duration::ZERO } else { GRACE };
+                let grace = match termination {
+                    Termination::Finished => Duration::ZERO,
+                    Termination::Preempted => self.preemption_grace.unwrap_or(GRACE),
+                    _ => GRACE,
+                };
                 self.end(Cause::Terminated(termination), grace, now);
             }
         }
@@ -245,7 +253,13 @@ impl Attempts {
             (Some(ending), _) => ending.kill_at = ending.kill_at.min(kill_at),
             (None, cause) => {
                 running.actions.push(Action::Announce(cause.clone()));
-                running.actions.extend((kill_at > now).then_some(Action::Terminate));
+                let signal = match &self.warning {
+                    Some(warning) if cause == Cause::Terminated(Termination::Preempted) => {
+                        Action::Signal(warning.signal, warning.target)
+                    }
+                    _ => Action::Terminate,
+                };
+                running.actions.extend((kill_at > now).then_some(signal));
                 running.ending = Some(Ending { cause, kill_at });
             }
         }
@@ -399,6 +413,14 @@ impl Attempts {
                 usage.peak_memory_kib.max(running.usage.1.get(step).map_or(0, |it| it.peak_memory_kib));
         }
         running.usage = (total, of_steps);
+    }
+
+    /// Returns the peak memory of a step in the samples so far.
+    pub(crate) fn peak_memory_kib(&self, step: u32) -> u64 {
+        self.running
+            .as_ref()
+            .and_then(|running| running.usage.1.get(&step))
+            .map_or(0, |usage| usage.peak_memory_kib)
     }
 
     /// Returns a report with the new outcomes, or with all unacknowledged outcomes if `repeats` is set.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub enum ClientError {
     #[error(transparent)]
     Refused(#[from] PlacementError),
     #[error("{0}")]
-    Files(String),
+    Failed(String),
     #[error("cannot write the output of the step: {0}")]
     OutputLost(String),
     #[error("the job's worker has sent an unexpected reply; use the version of `mesos` that the agents run")]
@@ -179,8 +179,8 @@ impl Hold {
 
 impl Step<'_> {
     /// Returns this machine's address on the route to the job's first node.
-    pub fn local_ip(&self) -> IpAddr {
-        self.link.connection.local_ip
+    pub fn local_address(&self) -> SocketAddr {
+        self.link.connection.local_address
     }
 
     /// Starts the ranks, with one launch for each node of the grant, and returns their worst exit once all have exited.
@@ -190,7 +190,8 @@ impl Step<'_> {
             let mut link = self.client.open(node.index, Purpose::Launch(launch)).await?;
             link.reply().await.map(|_| link)
         });
-        let result = relay.run(self.grant.nodes.len(), try_join_all(links)).await?;
+        let grace = Duration::from_secs(self.client.allocation.job.spec.grace_secs.unwrap_or(0));
+        let result = relay.run(self.grant.nodes.len(), grace, try_join_all(links)).await?;
         // This fails only if the job has ended, which does not change how the ranks exited.
         let _ = self.link.finish(&result).await;
         Ok(result.exit)
@@ -218,7 +219,7 @@ impl Link {
         match self.connection.reader.receive().await.map_err(broken(&self.endpoint))? {
             Reply::Ended => Err(ClientError::Ended),
             Reply::Refused(error) => Err(error.into()),
-            Reply::Failed(why) => Err(ClientError::Files(why)),
+            Reply::Failed(why) => Err(ClientError::Failed(why)),
             reply => Ok(reply),
         }
     }

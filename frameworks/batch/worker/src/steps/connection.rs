@@ -1,7 +1,7 @@
 //! Length-delimited frames over TLS. A frame is a line of JSON, followed by the bytes of stdio that it carries.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
 
 /// Enough for the largest arguments and environment that execve(2) accepts by default.
-const FRAME_BYTES_MAX: usize = 16 << 20;
+pub(super) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// A peer counts as dead once its host has been silent for five minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_PROBES: u32 = 9;
@@ -24,7 +24,7 @@ const KEEPALIVE_PROBES: u32 = 9;
 pub(super) struct Connection {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
-    pub(super) local_ip: IpAddr,
+    pub(super) local_address: SocketAddr,
     /// The key that the peer has proven to have.
     pub(super) peer: PublicKey,
 }
@@ -45,7 +45,7 @@ impl Connection {
     }
 
     fn new(stream: TlsStream<TcpStream>) -> io::Result<Connection> {
-        let local_ip = stream.get_ref().0.local_addr()?.ip();
+        let local_address = stream.get_ref().0.local_addr()?;
         let peer = stream.get_ref().1.peer_certificates().and_then(|it| super::tls::public_key(it.first()?));
         let peer = peer.ok_or(io::ErrorKind::PermissionDenied)?;
         let (read, write) = tokio::io::split(stream);
@@ -54,7 +54,7 @@ impl Connection {
         Ok(Connection {
             reader: Reader(codec.new_read(read)),
             writer: Writer(codec.new_write(write)),
-            local_ip,
+            local_address,
             peer,
         })
     }

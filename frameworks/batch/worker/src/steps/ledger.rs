@@ -83,12 +83,12 @@ impl Ledger {
 }
 
 fn close(row: &mut StepRow, result: Option<StepResult>, now: Timestamp) {
-    let StepResult { exit, usage } = result.unwrap_or_else(StepResult::killed);
-    row.state = match exit {
+    let StepResult { exit, usage, state } = result.unwrap_or_else(StepResult::killed);
+    row.state = state.unwrap_or(match exit {
         Exit { code: 0, signal: 0 } => State::Completed,
         Exit { signal: 0, .. } => State::Failed,
         _ => State::Cancelled,
-    };
+    });
     (row.exit, row.usage, row.ended_at) = (exit, usage, Some(now));
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mesos_batch_api::protocol::Allocation;
-use mesos_batch_api::{Exit, Usage};
+use mesos_batch_api::{Exit, State, Usage};
 use serde::{Deserialize, Serialize};
 
+use super::mpi::{FromExchange, ToExchange, World};
 use super::{PlacementError, StepNode, StepRequest};
 
 /// The first message of a connection.
@@ -39,7 +40,7 @@ pub(super) enum Reply {
     Refused(PlacementError),
     /// The attempt has ended or is being terminated.
     Ended,
-    /// The nodes would not have the same files.
+    /// The nodes would not have the same files, or a node lacks PMIx.
     Failed(String),
 }
 
@@ -56,11 +57,14 @@ pub struct Grant {
 pub(super) struct StepResult {
     pub(super) exit: Exit,
     pub(super) usage: Usage,
+    /// The step's state, if `exit` does not tell it.
+    #[serde(default)]
+    pub(super) state: Option<State>,
 }
 
 impl StepResult {
     pub(super) fn killed() -> StepResult {
-        StepResult { exit: Exit { code: 0, signal: nix::libc::SIGKILL }, usage: Usage::default() }
+        StepResult { exit: Exit { code: 0, signal: nix::libc::SIGKILL }, ..StepResult::default() }
     }
 }
 
@@ -87,6 +91,9 @@ pub struct NodeLaunch {
     pub cpus_per_rank: Option<usize>,
     /// See [`StepNode::gpus`].
     pub gpus: Vec<u32>,
+    /// `None` for `--mpi=none`.
+    #[serde(default)]
+    pub world: Option<World>,
     /// The processes to start.
     pub ranks: Vec<RankSpec>,
 }
@@ -151,6 +158,7 @@ pub(super) enum ToNode {
     Input,
     Signal(i32),
     Resize(WindowSize),
+    Mpi(FromExchange),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -166,6 +174,9 @@ pub(super) enum FromNode {
     },
     /// The job is being terminated, with this notice.
     Terminating(String),
+    Mpi(ToExchange),
+    /// A rank has failed, and the kernel has killed a process of the job for lack of memory.
+    OutOfMemory,
     /// All ranks have exited, and all output has been sent.
     Done(Usage),
 }

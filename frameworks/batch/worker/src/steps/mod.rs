@@ -13,6 +13,7 @@ mod client;
 mod connection;
 mod ledger;
 mod messages;
+mod mpi;
 mod output;
 mod placement;
 mod ranks;
@@ -25,6 +26,7 @@ mod tls;
 
 pub use client::{Client, ClientError, Contact, Hold, Step};
 pub use messages::{Grant, NodeLaunch, RankSpec, Sink, Source, Stream, WindowSize};
+pub use mpi::World;
 pub use placement::{PlacementError, StepNode, StepRequest};
 pub use relay::{Control, Relay, StepEvent};
 pub use server::{Direction, Event, Host, Server};

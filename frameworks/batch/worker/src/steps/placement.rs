@@ -211,7 +211,7 @@ impl StepRequest {
 
     fn gpu_counts(&self, nodes: &[Candidate], tasks: &[u32]) -> Option<Vec<u32>> {
         match self.gpus {
-            None => Some(nodes.iter().map(|node| node.share.gpus).collect()),
+            None | Some(Gpus::Share(_)) => Some(nodes.iter().map(|node| node.share.gpus).collect()),
             Some(Gpus::PerNode(each)) => Some(vec![each; nodes.len()]),
             Some(Gpus::PerTask(each)) => Some(tasks.iter().map(|tasks| tasks * each).collect()),
             Some(Gpus::Total(total)) => {

@@ -16,12 +16,14 @@ use nix::libc::{SIGKILL, SIGTERM};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{AccessFlags, Pid, access, getsid, setsid};
+use rustix::io::{FdFlags, fcntl_setfd};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::connection::{Connection, Reader};
 use super::messages::{FromNode, Reply, ToNode};
+use super::mpi::{Access, Servers, ToExchange};
 use super::output::{Outbox, Output};
 use super::server::Node;
 use super::stdio::{self, End, Files};
@@ -30,12 +32,16 @@ use crate::affinity;
 use crate::environment::STEP_VARIABLE;
 use crate::oom::OomKills;
 use crate::spawn::Limits;
+use crate::task_pid::RankEnvironment;
 
 const OUTBOX_FRAMES: usize = 8;
 /// How far a rank may fall behind in reading stdin before it blocks the input of the other ranks.
 const INPUT_CHUNKS: usize = 128;
 /// The longest delay between the two copies of a signal. See [`SignalFilter`].
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
+
+/// The directory of the PMIx server, in the sandbox. The agent serves no file in it.
+const PMIX_DIRECTORY: &str = ".pmix.mesos-private";
 
 /// How a rank ended, or why it did not start.
 type RankEnd = (u32, io::Result<(Exit, Usage)>);
@@ -51,7 +57,15 @@ pub(super) async fn run(
 ) -> io::Result<()> {
     let signals = node.signals.subscribe();
     let (ends, ended) = mpsc::unbounded_channel();
+    let (to_exchange, mut for_exchange) = mpsc::unbounded_channel();
+    let mpi = match start_mpi(node, launch, to_exchange).await {
+        Ok(mpi) => mpi,
+        Err(error) => {
+            return connection.writer.send(&Reply::Failed(format!("cannot serve PMIx: {error}"))).await;
+        }
+    };
     let mut ranks = Ranks {
+        mpi,
         node,
         sequence,
         launch,
@@ -74,15 +88,32 @@ pub(super) async fn run(
         Ok(())
     };
     let notify = async { post(&outbox, FromNode::Terminating(node.terminated(sequence).await)).await };
+    let forward_mpi = async {
+        while let Some((message, data)) = for_exchange.recv().await {
+            outbox.send((FromNode::Mpi(message), data)).await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    };
     tokio::try_join!(
         biased;
         ranks.control(&mut connection.reader, input, signals),
         notify,
+        forward_mpi,
         ranks.supervise(ended, outputs, &outbox),
         broadcast_input(chunks, inputs, &outbox),
         write,
     )?;
     Ok(())
+}
+
+async fn start_mpi(
+    node: &Node,
+    launch: &NodeLaunch,
+    to_exchange: mpsc::UnboundedSender<(ToExchange, Vec<u8>)>,
+) -> io::Result<Option<Servers>> {
+    let Some(world) = launch.world.clone() else { return Ok(None) };
+    let directory = node.sandbox.join(PMIX_DIRECTORY);
+    tokio::task::spawn_blocking(move || Servers::start(world, &directory, to_exchange).map(Some)).await?
 }
 
 async fn post(outbox: &Outbox, message: FromNode) -> io::Result<()> {
@@ -112,6 +143,7 @@ struct Ranks<'a> {
     terminal: Option<End>,
     limits: Limits,
     oom_kills: OomKills,
+    mpi: Option<Servers>,
 }
 
 #[derive(Default)]
@@ -151,7 +183,8 @@ impl Ranks<'_> {
         streams: &mut Streams,
         ends: mpsc::UnboundedSender<RankEnd>,
     ) -> io::Result<()> {
-        let mut command = self.command(spec)?;
+        let access = self.mpi.as_mut().map(|mpi| mpi.admit(spec.rank)).transpose()?;
+        let mut command = self.command(spec, access.unwrap_or_default())?;
         let stdio = files.connect(&mut command, spec, self.launch.is_line_buffered)?;
         let (rank, is_reaped) = (spec.rank, Arc::new(AtomicBool::new(false)));
         let reaped = is_reaped.clone();
@@ -172,18 +205,10 @@ impl Ranks<'_> {
         Ok(())
     }
 
-    fn command(&self, spec: &RankSpec) -> io::Result<Command> {
+    fn command(&self, spec: &RankSpec, Access { env: of_mpi, socket }: Access) -> io::Result<Command> {
         let (program, arguments) = self.launch.argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let mut command = Command::new(self.resolve(program.as_ref()));
-        command.args(arguments).current_dir(self.directory()).env_clear();
-        command.envs(self.launch.env.iter().cloned()).envs(spec.env.iter().chain(&self.node.env).cloned());
-        command.env(STEP_VARIABLE, &self.processes.marker);
-        if !self.node.gpus.is_empty() {
-            command.env("SLURM_JOB_GPUS", self.node.gpus.join(","));
-            command.env("SLURM_STEP_GPUS", self.devices(&spec.gpus));
-            command.env("SLURM_GPUS_ON_NODE", self.launch.gpus.len().to_string());
-            command.env("CUDA_VISIBLE_DEVICES", self.devices(&spec.gpus));
-        }
+        command.args(arguments).current_dir(self.directory());
         let (mask, has_terminal) = (self.launch.umask.map(Mode::from_bits_truncate), spec.terminal.is_some());
         let limits = self.limits.clone();
         let ranks = &self.launch.ranks;
@@ -191,10 +216,21 @@ impl Ranks<'_> {
         let cpus = local_rank
             .zip(self.launch.cpus_per_rank)
             .and_then(|(it, each)| affinity::of_rank(it, ranks.len(), each));
+        let given = self.variables(spec);
+        let for_open_mpi = super::mpi::exclusion_of_bridges(&given).into_iter().collect();
+        // The step's own `SLURM_CPU_BIND` is an option of the next `srun`, so it stays.
+        let mut environment = RankEnvironment::new(
+            [affinity::variables(cpus.as_ref()).into(), given, for_open_mpi, of_mpi].concat(),
+        )?;
         let prepare = move || {
             setsid()?;
             cpus.iter().try_for_each(affinity::bind)?;
             limits.apply()?;
+            if let Some(socket) = &socket {
+                fcntl_setfd(socket, FdFlags::empty())?;
+            }
+            // SAFETY: this runs once, after the fork, and the closure lives until the program is executed.
+            unsafe { environment.install() };
             if let Some(mask) = mask {
                 umask(mask);
             }
@@ -221,6 +257,21 @@ impl Ranks<'_> {
         candidates
             .find(|it| it.is_file() && access(it, AccessFlags::X_OK).is_ok())
             .unwrap_or_else(|| program.to_owned())
+    }
+
+    /// Later variables override earlier ones.
+    fn variables(&self, spec: &RankSpec) -> Vec<(String, String)> {
+        let mut own = vec![(STEP_VARIABLE, self.processes.marker.clone())];
+        if !self.node.gpus.is_empty() {
+            own.extend([
+                ("SLURM_JOB_GPUS", self.node.gpus.join(",")),
+                ("SLURM_STEP_GPUS", self.devices(&spec.gpus)),
+                ("SLURM_GPUS_ON_NODE", self.launch.gpus.len().to_string()),
+                ("CUDA_VISIBLE_DEVICES", self.devices(&spec.gpus)),
+            ]);
+        }
+        let given = self.launch.env.iter().chain(&spec.env).chain(&self.node.env).cloned();
+        given.chain(own.into_iter().map(|(name, value)| (name.to_owned(), value))).collect()
     }
 
     fn devices(&self, places: &[u32]) -> String {
@@ -257,6 +308,11 @@ impl Ranks<'_> {
                     _ = self.node.if_running(self.sequence, || self.processes.signal(SIGTERM))
                 }
                 ToNode::Signal(signal) => self.processes.signal(signal),
+                ToNode::Mpi(message) => {
+                    if let Some(mpi) = &self.mpi {
+                        mpi.receive(message, data);
+                    }
+                }
                 ToNode::Resize(size) => self.terminal.iter().try_for_each(|it| stdio::resize(it, size))?,
             }
         }
@@ -272,15 +328,20 @@ impl Ranks<'_> {
         let exited = watch::Sender::new(());
         let forwarders: JoinSet<_> =
             outputs.into_iter().map(|it| it.forward(outbox.clone(), exited.subscribe())).collect();
-        let mut total = Usage::default();
+        let (mut total, mut has_failed) = (Usage::default(), false);
         while let Some((rank, end)) = ended.recv().await {
             let (exit, usage) = match end {
                 Ok(end) => end,
                 Err(error) => (self.report_failure(rank, &error, outbox).await?, Usage::default()),
             };
-            total.cpu_ms += usage.cpu_ms;
-            total.peak_memory_kib += usage.peak_memory_kib;
+            let sampled_kib = self.node.host.peak_memory_kib(self.launch.step);
+            total.add_node(&Usage { peak_memory_kib: usage.peak_memory_kib.max(sampled_kib), ..usage });
+            has_failed |= exit.status() != 0;
+            let is_missed = self.mpi.as_ref().is_some_and(|mpi| mpi.is_missed(rank, &exit));
             post(outbox, FromNode::Exited { rank, exit }).await?;
+            if is_missed {
+                post(outbox, FromNode::Mpi(ToExchange::Left(rank))).await?;
+            }
         }
         self.kill_remaining();
         drop(exited);
@@ -290,6 +351,9 @@ impl Ranks<'_> {
         if let Some(message) = self.oom_kills.describe_later() {
             let text = format!("srun: error: out of memory: {message}\n");
             outbox.send((FromNode::Output(Stream::Stderr), text.into())).await.map_err(io::Error::other)?;
+            if has_failed {
+                post(outbox, FromNode::OutOfMemory).await?;
+            }
         }
         post(outbox, FromNode::Done(total)).await
     }

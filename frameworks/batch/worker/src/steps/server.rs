@@ -48,6 +48,11 @@ pub trait Host: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns the most memory that a rank of this step has had in any sample.
+    fn peak_memory_kib(&self, _step: u32) -> u64 {
+        0
+    }
+
     /// Returns all processes of the attempt on this node.
     fn descendants(&self) -> Vec<Pid>;
 

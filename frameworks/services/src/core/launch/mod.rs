@@ -23,6 +23,8 @@ pub(super) struct InstanceResources {
     pub(super) task: Vec<Resource>,
     pub(super) executor: Vec<Resource>,
     pub(super) volumes: Vec<Resource>,
+    /// The GPU that a fraction of `gpus` in `task` is part of.
+    pub(super) shared_gpu: Option<mesos_api::gpus::SharedGpu>,
     /// The names of the named volumes that shipped files have filled before.
     pub(super) filled_volumes: BTreeSet<String>,
 }

@@ -33,8 +33,11 @@ pub(in crate::core) fn task(
     let amounts =
         amounts.filter_map(|(name, limit)| Some((name.to_owned(), value::Scalar { value: limit?.amount() })));
     let mut labels = labels(&template.labels);
+    // The master believes this scheduler's labels, and users choose those of a template.
+    labels.labels.retain(|label| label.key != mesos_api::preemptible::Preemptible::LABEL_KEY);
     labels.labels.extend(spec.needs_lease().then(mesos_api::lease::label));
     labels.labels.push(mesos_api::usage::Group::SERVICE.label(id.as_str()));
+    labels.labels.extend(taken.shared_gpu.as_ref().map(mesos_api::gpus::SharedGpu::label));
     let info = TaskInfo {
         name: name(id),
         task_id: instance.task_id().into(),

@@ -74,7 +74,7 @@ impl VolumeDemand {
         let region = settings.region.as_deref();
         self.groups.iter().flat_map(|group| &group.choosy).all(|peer| {
             constraints::are_satisfied(&peer.template.constraints, offer, std::iter::empty(), region)
-                && (has_gpus || peer.template.resources.gpus == 0)
+                && (has_gpus || peer.template.resources.gpus.is_none())
         })
     }
 

@@ -113,7 +113,7 @@ impl VolumeGroup {
         if !spec.template.files.is_empty() {
             self.with_files.push(spec.clone());
         }
-        if !spec.template.constraints.is_empty() || spec.template.resources.gpus > 0 {
+        if !spec.template.constraints.is_empty() || !spec.template.resources.gpus.is_none() {
             self.choosy.push(spec);
         }
         new_paths

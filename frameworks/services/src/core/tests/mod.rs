@@ -1,6 +1,7 @@
 //! An in-memory cluster: agents that run whatever they are given, and a scheduler that may crash at any time.
 
 mod addresses;
+mod capacity;
 mod checks;
 mod clock;
 mod histories;

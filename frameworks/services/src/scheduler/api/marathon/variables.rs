@@ -11,8 +11,8 @@ pub(crate) fn variables(id: &PathId, version: Timestamp, template: &TaskTemplate
     let mut set = |name: &str, value: String| all.push((format!("MARATHON_APP_{name}"), value));
     set("ID", id.to_string());
     set("VERSION", version.to_string());
-    let Resources { cpus, mem, disk, gpus } = template.resources;
-    for (name, amount) in [("CPUS", cpus), ("MEM", mem), ("DISK", disk), ("GPUS", gpus.into())] {
+    let Resources { cpus, mem, disk, gpus, .. } = template.resources;
+    for (name, amount) in [("CPUS", cpus), ("MEM", mem), ("DISK", disk), ("GPUS", gpus.n_devices().into())] {
         set(&format!("RESOURCE_{name}"), amount.to_string());
     }
     template.image.iter().for_each(|it| set("DOCKER_IMAGE", it.name.clone()));

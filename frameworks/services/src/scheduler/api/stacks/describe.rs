@@ -199,7 +199,7 @@ fn provisions(spec: &ServiceSpec) -> Vec<String> {
     let gpus = spec.template.resources.gpus;
     let lists: [(&str, Vec<String>); 8] = [
         ("limits", amounts.into_iter().flatten().chain(rates).collect()),
-        ("gpus", (gpus > 0).then(|| gpus.to_string()).into_iter().collect()),
+        ("gpus", (!gpus.is_none()).then(|| gpus.to_string()).into_iter().collect()),
         ("schedule", spec.mode.schedule().iter().map(|it| it.to_string()).collect()),
         ("ports", network.ports.iter().flat_map(|it| &it.published).map(|it| it.port.to_string()).collect()),
         ("host ports", network.unmanaged_ports().iter().map(u16::to_string).collect()),
