@@ -125,7 +125,7 @@ const icons = {
   disconnected: 'unreachable', lost: 'failed', error: 'failed', dropped: 'failed', gone: 'unreachable', ended: 'finished', drained: 'deactivated',
   planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', blocked: 'warning', stopped: 'deactivated', scheduled: 'deactivated', crashing: 'failed',
   succeeded: 'finished', new: 'deactivated', past: 'deactivated', notice: 'deactivated', removed: 'deactivated',
-  pending: 'staging', completing: 'draining', completed: 'finished', cancelled: 'killed', timeout: 'failed', node_fail: 'unreachable', out_of_memory: 'failed',
+  pending: 'staging', completing: 'draining', completed: 'finished', cancelled: 'killed', timeout: 'failed', node_fail: 'unreachable', out_of_memory: 'failed', preempted: 'killed',
 }
 export const State = ({ of, children }) => html`<span class="state ${icons[of] ?? of}">${children ?? of}</span>`
 

@@ -6,7 +6,7 @@ import { poll } from '../live.js'
 import { Empty, Facts, Page, Tabs, address, html, useAddress } from '../parts.js'
 import { Downloads, useArchives } from '../queue/files.js'
 import { Grid } from '../queue/grid.js'
-import { EVER, FAILURES, JobState, STATES, isActive, linkTo, nameOfState, ownerOf, ranges, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
+import { EVER, FAILURES, JobState, STATES, isActive, linkTo, nameOfState, ownerOf, preemptionOf, ranges, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
 import { Sweep } from '../queue/sweep.js'
 import { browse, nameOf } from '../relay.js'
 import { at, request } from '../api.js'
@@ -49,7 +49,7 @@ function Attempt({ job, row, now }) {
   if (stateOfRow(row) === 'pending') return
   return html`<${Facts} of=${[
     ['Nodes', row.nodes && links(row.nodes.map(node => [node.host, address(`agents/${node.agent_id}`)]))], ['Started', row.started_at && day(at(row.started_at))], ['Run time', runTime(row, now)], ['Restarts', row.restarts],
-    ['CPU time', row.usage && `${number((row.usage.cpu_ms ?? 0) / 1000)} s`], ['Peak memory', row.usage?.peak_memory_kib && `${number(row.usage.peak_memory_kib / 1024)} MB`], ['Result', resultOf(job, row)],
+    ['CPU time', row.usage && `${number((row.usage.cpu_ms ?? 0) / 1000)} s`], ['Peak memory', row.usage?.peak_memory_kib && `${number(row.usage.peak_memory_kib / 1024)} MB`], ['Result', resultOf(job, row)], ['Preemption', preemptionOf(row)],
   ]} />
     ${row.nodes && html`<${Output} key=${row.nodes[0].task_id} job=${job} row=${row} />`}`
 }

@@ -13,8 +13,8 @@ export const linkTo = (job, task) => address(`jobs/${job.id}`, { task: task?.toS
 export const ownerOf = ({ owner }) => owner.principal ?? owner.user
 
 /** In the order in which a state stands for a whole array. */
-export const STATES = ['running', 'completing', 'pending', 'failed', 'timeout', 'out_of_memory', 'node_fail', 'cancelled', 'completed']
-export const FAILURES = ['failed', 'timeout', 'out_of_memory', 'node_fail']
+export const STATES = ['running', 'completing', 'pending', 'failed', 'timeout', 'out_of_memory', 'node_fail', 'preempted', 'cancelled', 'completed']
+export const FAILURES = ['failed', 'timeout', 'out_of_memory', 'node_fail', 'preempted']
 export const isActive = state => STATES.indexOf(state) < 3
 /** The class that colors a cell or a bar. */
 export const toneOf = state => `is-${state === 'completing' ? 'running' : FAILURES.includes(state) ? 'failed' : state}`
@@ -34,7 +34,9 @@ const reasons = {
   job_held_user: 'held', begin_time: 'waiting for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its team is at its quota',
 }
 
-export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`].filter(Boolean).join(' · ')
+/** Whom the previous attempt gave way to. */
+export const preemptionOf = ({ previous }) => previous?.state === 'preempted' && `last attempt ${previous.message ?? 'preempted'}`
+export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`, preemptionOf(row)].filter(Boolean).join(' · ')
 const exitOf = ({ exit }) => exit?.signal ? `signal ${exit.signal}` : exit?.code ? `exit status ${exit.code}` : undefined
 export const resultOf = (job, row) => row.state === 'timeout' && job.spec.time_limit_secs ? `time limit of ${span(job.spec.time_limit_secs)}` : row.message ?? exitOf(row)
 export const runTime = (row, now) => row?.started_at && span(at(row.ended_at ?? now) - at(row.started_at))
@@ -46,8 +48,9 @@ export function hostsOf(rows) {
   return hosts.length > HOSTS_MAX ? plural(hosts.length, 'node') : hosts.join(', ')
 }
 
-export function requestOf({ spec: { request: { nodes, tasks, tasks_per_node, cpus_per_task = 1, gpus, is_exclusive } = {} } }) {
+/** A share is a fraction of a GPU, or an amount of its memory such as `4G`. */
+export function requestOf({ spec: { grace_secs: grace, request: { nodes, tasks, tasks_per_node, cpus_per_task = 1, gpus, is_exclusive } = {} } }) {
   const ranks = tasks ?? (nodes ?? 1) * (tasks_per_node ?? 1)
-  const nGpus = gpus && (gpus.total ?? (gpus.per_node ? gpus.per_node * (nodes ?? 1) : gpus.per_task * ranks))
-  return [is_exclusive ? plural(nodes ?? 1, 'whole node') : nodes > 1 && `${nodes} nodes`, !is_exclusive && plural(ranks * cpus_per_task, 'CPU'), nGpus && plural(nGpus, 'GPU')].filter(Boolean).join(', ')
+  const nGpus = gpus && !gpus.share && (gpus.total ?? (gpus.per_node ? gpus.per_node * (nodes ?? 1) : gpus.per_task * ranks))
+  return [is_exclusive ? plural(nodes ?? 1, 'whole node') : nodes > 1 && `${nodes} nodes`, !is_exclusive && plural(ranks * cpus_per_task, 'CPU'), nGpus && plural(nGpus, 'GPU'), gpus?.share && `${gpus.share} of a GPU`, grace !== undefined && 'preemptible'].filter(Boolean).join(', ')
 }

@@ -40,7 +40,7 @@ function Node({ node, bars = [], from, now }) {
 export function Timeline({ nodes }) {
   const [period, choose] = useState(PERIODS[1])
   const query = { ended_since: new Date((useNow(60) - period) * 1000).toISOString(), is_newest_first: true, limit: ROWS_MAX }
-  const states = ['running', 'completing', 'completed', 'failed', 'cancelled', 'timeout', 'node_fail', 'out_of_memory']
+  const states = ['running', 'completing', 'completed', 'failed', 'cancelled', 'timeout', 'node_fail', 'out_of_memory', 'preempted']
   const { reply } = useJobs({ ...query, is_summary: true, filter: { states } })
   const arrays = reply?.jobs.map(view => view.job).filter(job => job.spec.array) ?? []
   const small = arrays.filter(job => size(job.spec.array.indices) <= ARRAY_MAX).map(({ id }) => ({ id }))

@@ -8,7 +8,7 @@ import { number } from '../words.js'
 const INTERVAL = 15
 /** A chart has the shortest of these spans that holds the history. */
 const SPANS = [300, 900, 3600, 10800]
-const resources = { cpus: 'CPUs', mem: 'Memory, MB', gpus: 'GPUs' }
+const resources = { cpus: 'CPUs', mem: 'Memory, MB', gpus: 'GPUs', gpu_mem: 'GPU memory, MB' }
 
 /** `lineOf(samples, resource)` returns the values of a `Plot`. A time without a sample counts as 0. */
 export function useUsage(of) {
@@ -33,7 +33,7 @@ export function Usage({ of, nameOf = id => id }) {
     const line = lineOf(samples, name)
     const peak = Math.max(...line)
     return html`<td class="n">${number(line.at(-1))}<br /><span class="muted">peak ${number(peak)}</span></td>
-      <td class="chart wide"><${Plot} values=${line} points=${points} most=${Math.max(peak, name === 'mem' ? 1 : 0.1)} /></td>`
+      <td class="chart wide"><${Plot} values=${line} points=${points} most=${Math.max(peak, name.endsWith('mem') ? 1 : 0.1)} /></td>`
   }
   return html`<section><h2>Usage</h2>
     ${warnings.map(it => html`<p class="muted">${it}</p>`)}
