@@ -3,7 +3,7 @@
 //! - [`scenario`]: the file format that describes a cluster and its workload.
 //! - [`run`]: runs a scenario on the simulation host of `libprocess`, and returns an [`Outcome`].
 //! - [`plot`]: plots outcomes side by side.
-//! - [`queue`]: replays a trace through the batch queue.
+//! - [`queue`]: replays a trace through the batch queue, or runs it beside services.
 //!
 //! **Invariant:** the same scenario and seed produce a bit-identical outcome.
 

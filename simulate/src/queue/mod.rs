@@ -4,6 +4,7 @@
 
 mod cluster;
 mod plot;
+mod pool;
 mod workload;
 
 use std::collections::VecDeque;
@@ -11,7 +12,8 @@ use std::collections::VecDeque;
 use cluster::Cluster;
 use mesos_api::resources::Quantities;
 use mesos_batch::queue::QueueError;
-pub use plot::plot;
+pub use plot::{plot, plot_pool};
+pub use pool::{Layout, PoolOutcome, run_pool};
 pub use workload::{TracedJob, mixed_workload, read_trace};
 
 /// Identical nodes.

@@ -99,6 +99,18 @@ fn tasks_of(job: trace::Job) -> Result<Vec<TracedJob>, LineError> {
         .collect())
 }
 
+/// Generates a job on a part of one node: up to half of its CPUs, with 2 GiB each, for 5 minutes to 4 hours. Both are log-uniform.
+pub(super) fn backlog_job(nodes: &Nodes, is_preemptible: bool, rng: &mut Xoshiro256PlusPlus) -> TracedJob {
+    let mut draw = |least: f64, most: f64| least * (most / least).powf(rng.random());
+    let cpus = draw(1.0, (nodes.cpus_each() / 2.0).max(1.0)).round();
+    let request =
+        Request { cpus_per_task: Some(cpus), memory: Some(Memory::PerCpu(2048)), ..Request::default() };
+    let run = draw(300.0, 4.0 * 3600.0);
+    let mut traced = TracedJob::new("user".to_owned(), request, 0.0, run, run * draw(1.0, 3.0));
+    traced.job.spec.preemptible = is_preemptible;
+    traced
+}
+
 /// Generates jobs of 8 users that arrive at random and would keep 95 % of the CPUs busy.
 ///
 /// A fifth are gangs of whole nodes, and the others use a part of one node. Sizes and run times (1 minute to 4 hours)

@@ -1,5 +1,6 @@
 //! `mesos simulate`.
 
+mod pool;
 mod queue;
 mod summary;
 
@@ -68,6 +69,8 @@ enum SimulateCommand {
     },
     /// Replay a trace through the batch queue, beside first come, first served.
     Queue(queue::QueueFlags),
+    /// Run services with a daily cycle and a backlog of jobs in one pool, and on machines divided between them.
+    Pool(pool::PoolFlags),
     /// Compare the fairness of DRF and its alternatives on random demands.
     Fairness {
         /// Number of random allocation problems.
@@ -86,6 +89,7 @@ pub(crate) fn run(flags: SimulateFlags) -> anyhow::Result<ExitCode> {
             output::print(&fairness_table(*problems, *seed));
         }
         Some(SimulateCommand::Queue(flags)) => queue::run(flags)?,
+        Some(SimulateCommand::Pool(flags)) => pool::run(flags)?,
         None => simulate(&flags)?,
     }
     Ok(ExitCode::SUCCESS)
