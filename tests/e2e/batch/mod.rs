@@ -1,6 +1,7 @@
 //! The batch queue.
 
 mod hosting;
+mod pool;
 mod scheduling;
 mod shipping;
 mod slurm;

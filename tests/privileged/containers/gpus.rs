@@ -115,6 +115,82 @@ fn whoever_has_a_gpu_has_the_driver_in_any_image() {
     });
 }
 
+/// Submits a job that sleeps, and returns the pid of its process once it runs. `secs` tells it apart from all other processes.
+fn start_sleeper(cluster: &Cluster, name: &str, gpus: &str, secs: u32) -> String {
+    let secs = format!("{secs}{}", std::process::id());
+    submit(cluster, &["--detach", "--name", name, "--gpus", gpus], &format!("exec sleep {secs}"));
+    eventually_ok(SOON, "the job runs", || {
+        let found = capture(Command::new("pgrep").args(["-xf", &format!("sleep {secs}")])).stdout;
+        if found.is_empty() { Err(found) } else { Ok(found.trim().to_owned()) }
+    })
+}
+
+#[track_caller]
+fn wait_for_text(cluster: &Cluster, command: &[&str], text: &str) {
+    // Usage is sampled every 15 s, and the health of GPUs every 10 s.
+    eventually_ok(4 * SOON, text, || {
+        let output = cluster.run(command).stdout;
+        if output.contains(text) { Ok(()) } else { Err(output) }
+    });
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_job_that_exceeds_its_share_is_killed_and_its_neighbour_is_not() {
+    with_driver(|driver| {
+        let mut cluster = cluster_with_images(driver, &["--resources=cpus:8"]);
+        let (modest, greedy) =
+            (start_sleeper(&cluster, "modest", "0.25", 1), start_sleeper(&cluster, "greedy", "4G", 2));
+        // The shares are packed, so that the other GPU is free.
+        assert_eq!(
+            submit(&cluster, &["--gpus=1"], "head -c0 /dev/nvidia1 2>&1 | grep -c 'No such device'"),
+            "1"
+        );
+        restart_with_gpus(&mut cluster, 2.0);
+        fs::write("/dev/nvml-processes", format!("{modest} 4000\n{greedy} 4200\n")).expect("written");
+        wait_for_text(
+            &cluster,
+            &["why", "greedy"],
+            "its processes held 4200 MiB, and its share of 0.256 is 4096 MiB",
+        );
+        wait_for_text(&cluster, &["show", "modest"], "GPU usage");
+        assert!(cluster.ok(&["why", "modest"]).contains("is running"));
+    });
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_broken_gpu_is_withdrawn_until_it_works_and_its_job_moves() {
+    with_driver(|driver| {
+        let cluster = cluster_with_images(driver, &[]);
+        let n_gpus = || cluster.get("/slaves")["slaves"][0]["resources"]["gpus"].as_f64();
+        start_sleeper(&cluster, "training", "1", 3);
+        fs::write("/dev/nvml-lost", "").expect("written");
+        wait_for_text(&cluster, &["show", "training"], "GPU 0 has stopped working");
+        wait_for_text(&cluster, &["why", "training"], "is running");
+        eventually_is(SOON, "the GPU is withdrawn", Some(1.0), n_gpus);
+        fs::remove_file("/dev/nvml-lost").expect("removed");
+        eventually_is(4 * SOON, "the GPU is back", Some(2.0), n_gpus);
+    });
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_services_of_a_compose_file_share_the_gpus_that_there_are() {
+    with_driver(|driver| {
+        let (cluster, project) = (cluster_with_images(driver, &[]), shared_dir());
+        let service = "{command: sleep 1000, gpus: all, deploy: {update_config: {monitor: 0s}}}";
+        let file = format!("name: ai\nservices: {{llm: {service}, speech: {service}, images: {service}}}");
+        fs::write(project.path().join("compose.yaml"), file).expect("written");
+        output_of(cluster.command().current_dir(&project).args(["deploy", "--yes", "--timeout=60secs"]));
+        let script = "head -c0 /dev/nvidia? 2>&1 | grep -o 'nvidia. *.*No such device' | cut -c7";
+        let gpu_of = |service| cluster.ok(&["exec", "-i=false", service, "--", "sh", "-c", script]);
+        let mut gpus = ["llm", "speech", "images"].map(gpu_of);
+        gpus.sort();
+        assert_eq!(gpus, ["0", "0", "1"]);
+    });
+}
+
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_cdi_specification_is_used_until_it_is_stale() {
