@@ -1,8 +1,9 @@
-//! `cargo bench --workspace --bench batch [-- jobs | array | files | backlog | utilization]`: the batch queue. Needs the release binary: run
+//! `cargo bench --workspace --bench batch [-- jobs | mpi | array | files | backlog | utilization]`: the batch queue. Needs the release binary: run
 //! `cargo build --release` first.
 //!
 //! - `jobs`: `srun true`, and 1,000 separate jobs. The same commands run on Slurm, which needs root and Debian's `slurmctld`,
 //!   `slurmd` and `munge`.
+//! - `mpi`: `srun` of a program that only starts and ends MPI, on Slurm too. Needs Debian's `libmpich-dev` and `libopenmpi-dev`.
 //! - `array`: 100,000 array tasks, beside `xargs -P` and HyperQueue from PyPI.
 //! - `files`: shipping, fetching, `mesos cp` and `mesos logs` over a link with a delay, beside one stream and rsync. Needs root.
 //! - `backlog`: `squeue -j` and a failover, while a million array tasks and 50,000 jobs wait. As root, it also
@@ -14,6 +15,7 @@ mod array;
 mod backlog;
 mod files;
 mod link;
+mod mpi;
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -34,6 +36,7 @@ fn main() {
         print_load();
         let parts = [
             ("jobs", jobs as fn() -> _),
+            ("mpi", mpi::bench),
             ("array", array::bench),
             ("files", files::bench),
             ("backlog", backlog::bench),
