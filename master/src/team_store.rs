@@ -20,6 +20,14 @@ pub(crate) fn owner(team: &str) -> String {
     format!("team/{team}")
 }
 
+/// Returns whose turn a write of `owner` takes: that of the account's first team, or else its own.
+pub(crate) fn turn_of(security: &AuthPolicy, owner: &str) -> String {
+    let Some(managed) = &security.managed else { return owner.to_owned() };
+    let directory = managed.directory.get();
+    let team = directory.teams.iter().find(|(_, team)| team.members.contains_key(owner));
+    team.map_or_else(|| owner.to_owned(), |(name, _)| self::owner(name))
+}
+
 pub(crate) fn key_secret(team: &str) -> Result<SecretName, SecretError> {
     format!("{team}/{KEY_SECRET}").parse()
 }

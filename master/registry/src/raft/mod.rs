@@ -35,7 +35,7 @@ pub use lease::Lease;
 pub(super) use lease::LeaseWriter;
 pub(super) use member::{AppliedBatch, ConfigChange, Member, Output, Role, SnapshotJob};
 pub(super) use snapshot_pieces::{
-    IncomingSnapshot, OutgoingSnapshot, SnapshotPiece, SnapshotPieceReceived, TransferProgress,
+    IncomingSnapshot, OutgoingSnapshot, PIECE_BYTES, SnapshotPiece, SnapshotPieceReceived, TransferProgress,
 };
 #[cfg(test)]
 pub(super) use state_machine::Outcomes;

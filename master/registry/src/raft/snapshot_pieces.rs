@@ -1,9 +1,9 @@
 //! Chunked, stop-and-wait snapshot transfer. The acknowledgement of one piece requests the next, so at most
-//! one piece is buffered in addition to the snapshot.
+//! one piece is buffered in addition to the snapshot. A large append takes the same way.
 
 use serde::{Deserialize, Serialize};
 
-const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const PIECE_BYTES: usize = 256 << 10;
 
 /// A receiver rejects larger snapshots.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;

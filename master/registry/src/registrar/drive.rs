@@ -7,34 +7,21 @@ use libprocess::Context;
 use prost::Message as _;
 
 use super::failure::{RegistryFailure, SharedError};
-use super::{Registrar, RegistrarError, State, reject};
+use super::{Proposal, Registrar, RegistrarError, State, reject};
 use crate::raft::{AppliedBatch, Member, Output, SnapshotJob, TICK, Write};
 use crate::state::Batch;
 
 /// The soft size limit of a log entry, in bytes. The operation that exceeds it is the last in the batch.
 const ENTRY_BYTES: usize = 512 << 10;
+/// No further batch is proposed while so many bytes are uncommitted. The log has no turns, so the others wait in the queue.
+const UNCOMMITTED_BYTES_MAX: usize = 1 << 20;
 
 impl Registrar {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.is_ticking = false;
         let State::Open(open) = &mut self.state else { return };
         open.member.tick(ctx.now());
-        let mut abandoned = Vec::new();
-        for (&to, outgoing) in &mut self.outgoing {
-            match outgoing.tick() {
-                Ok(Some(piece)) => {
-                    if let Some(upid) = self.peers.upid(to) {
-                        ctx.send(upid, piece);
-                    }
-                }
-                Ok(None) => {}
-                Err(()) => abandoned.push(to),
-            }
-        }
-        for to in abandoned {
-            self.outgoing.remove(&to);
-            open.member.snapshot_sent(to, false);
-        }
+        self.resend_pieces(ctx);
         self.discover(ctx);
         self.ask_new_master(ctx);
         self.check_peers(ctx);
@@ -74,7 +61,8 @@ impl Registrar {
         if let Some(write) = write {
             self.write(write, ctx);
         }
-        if !applied.is_empty() {
+        let has_applied = !applied.is_empty();
+        if has_applied {
             self.wake_watchers();
         }
         for batch in applied {
@@ -85,6 +73,10 @@ impl Registrar {
         }
         self.keep_ticking(ctx);
         self.notify_listener(ctx);
+        // The commit may have made room for the next batch.
+        if has_applied && !self.queue.is_empty() {
+            self.drive(ctx);
+        }
     }
 
     /// Applies a changed membership or member address to the peer table.
@@ -117,27 +109,30 @@ impl Registrar {
         }
         if let Some(recovery) = self.recovery.as_mut().filter(|it| it.proposed_in != Some(member.term())) {
             recovery.proposed_in = Some(member.term());
-            self.queue.insert(0, (recovery.operation.clone(), None));
+            self.queue.push_front(recovery.operation.encoded_len(), (recovery.operation.clone(), None));
         }
         // Raft rejects proposals during a leadership transfer. Keep them queued, because the transfer may
         // fail.
         if member.is_writing() || member.is_transferring() {
             return;
         }
-        let mut queue = std::mem::take(&mut self.queue).into_iter().peekable();
-        while queue.peek().is_some() {
+        let is_current = |proposal: &&Proposal| proposal.term == member.term();
+        let mut n_uncommitted: usize =
+            self.proposed.values().filter(is_current).map(|proposal| proposal.n_bytes).sum();
+        while !self.queue.is_empty() && n_uncommitted < UNCOMMITTED_BYTES_MAX {
             let (mut operations, mut callers, mut size) = (Vec::new(), Vec::new(), 0);
             while size < ENTRY_BYTES
-                && let Some((operation, caller)) = queue.next()
+                && let Some((n_bytes, (operation, caller))) = self.queue.pop()
             {
-                size += operation.encoded_len();
+                size += n_bytes;
                 operations.push(operation);
                 callers.push(caller);
             }
             let secret = member.state_machine().ancestry.secret.is_none().then_some(self.fencing.new_secret);
             match member.propose(&Batch { operations, secret }) {
                 Some((index, term)) => {
-                    self.proposed.insert(index, (term, callers));
+                    self.proposed.insert(index, Proposal { term, n_bytes: size, callers });
+                    n_uncommitted += size;
                 }
                 None => {
                     reject(callers, &RegistrarError::NotLeading { leader: None });
@@ -195,7 +190,7 @@ impl Registrar {
     }
 
     fn answer(&mut self, batch: AppliedBatch, ctx: &mut Context<Self>) {
-        let Some((term, callers)) = self.proposed.remove(&batch.index) else { return };
+        let Some(Proposal { term, callers, .. }) = self.proposed.remove(&batch.index) else { return };
         if term != batch.term {
             // Another leader's entry overwrote this batch.
             return reject(callers, &RegistrarError::NotLeading { leader: None });

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `opening` | opens the disk and starts the member |
 //! | `drive` | runs after every event: proposes, writes, sends and replies |
+//! | `turns` | the order in which operations are proposed |
 //! | `transport` | sends and receives Raft messages and snapshots |
 //! | `peers` | the members' addresses, and links to them |
 //! | `known_masters` | the masters whose messages are accepted |
@@ -26,6 +27,7 @@ mod peers;
 mod status;
 mod storage;
 mod transport;
+mod turns;
 mod watchers;
 
 use std::cell::Cell;
@@ -47,16 +49,21 @@ use mesos_api::v1::MasterInfo;
 use mesos_auth::directory::SharedDirectory;
 use mesos_detector::Lineage;
 use peers::Peers;
+use prost::Message as _;
 pub use status::{Leadership, MemberStatus};
 pub use storage::Storage;
+use transport::Transfer;
+use turns::Turns;
 use watchers::Watchers;
 
 use super::disk::{Backup, Disk};
-use super::raft::{IncomingSnapshot, Lease, LeaseWriter, Member, OutgoingSnapshot};
+use super::raft::{IncomingSnapshot, Lease, LeaseWriter, Member};
 use super::state::{Operation, Refused, Registry, RegistryOperation};
 
 /// The minimum log size, in bytes, at which a snapshot is taken.
 const SNAPSHOT_AFTER: usize = 1 << 20;
+/// The turn of the master's own operations. No team has this name.
+const MASTER: &str = "/";
 
 /// Why the registrar cannot report the outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -98,6 +105,13 @@ type Reply<T> = Promise<Result<T, RegistrarError>>;
 /// The reply channel of an operation. `None` for the operation of a [`Recovery`].
 type Caller = Option<Reply<Result<(), Refused>>>;
 
+/// A batch that is in the log, and has not been applied yet.
+struct Proposal {
+    term: u64,
+    n_bytes: usize,
+    callers: Vec<Caller>,
+}
+
 /// A pending call of [`Registrar::recover`].
 struct Recovery {
     operation: Operation,
@@ -130,9 +144,9 @@ pub struct Registrar {
     leadership: Option<Leadership>,
     leadership_key: Option<LeadershipKey>,
     /// Operations for the next batches.
-    queue: Vec<(Operation, Caller)>,
-    /// Proposed batches by log index, each with its term and its callers.
-    proposed: BTreeMap<u64, (u64, Vec<Caller>)>,
+    queue: Turns<(Operation, Caller)>,
+    /// Proposed batches by log index.
+    proposed: BTreeMap<u64, Proposal>,
     recovery: Option<Recovery>,
     /// Pending requests for `/registry`.
     readers: Vec<Promise<Vec<u8>>>,
@@ -144,8 +158,8 @@ pub struct Registrar {
     known_masters: KnownMasters,
     /// The value of [`Member::n_changes`] that `peers` and `known_masters` reflect.
     members_key: Option<u64>,
-    /// Snapshots that are being sent, by receiver.
-    outgoing: BTreeMap<u64, OutgoingSnapshot>,
+    /// The large messages that are being sent, by receiver.
+    outgoing: BTreeMap<u64, Transfer>,
     /// The snapshot that is being received, and its sender.
     incoming: Option<(u64, IncomingSnapshot)>,
     discovery: Discovery,
@@ -179,7 +193,7 @@ impl Registrar {
             listener: None,
             leadership: None,
             leadership_key: None,
-            queue: Vec::new(),
+            queue: Turns::new(),
             proposed: BTreeMap::new(),
             recovery: None,
             readers: Vec::new(),
@@ -286,13 +300,27 @@ impl Registrar {
         operation: Operation,
         ctx: &mut Context<Self>,
     ) -> Future<Result<Result<(), Refused>, RegistrarError>> {
+        self.apply_in_turn(MASTER, operation, ctx)
+    }
+
+    /// Like [`apply`](Self::apply), for an operation of `team`. It keeps its order only among that team's operations.
+    ///
+    /// # Errors
+    ///
+    /// As for `apply`.
+    pub fn apply_in_turn(
+        &mut self,
+        team: &str,
+        operation: Operation,
+        ctx: &mut Context<Self>,
+    ) -> Future<Result<Result<(), Refused>, RegistrarError>> {
         let (reply, future) = Promise::new();
         match &self.state {
             State::Closed => reply.set(Err(RegistrarError::NotRecovered)),
             State::Failed(why) => reply.set(Err(RegistrarError::Failed(why.clone()))),
             State::Fenced(..) => reply.set(Err(RegistrarError::NotLeading { leader: None })),
             State::Opening | State::Open(_) => {
-                self.queue.push((operation, Some(reply)));
+                self.queue.push(team, operation.encoded_len(), (operation, Some(reply)));
                 self.drive(ctx);
             }
         }
@@ -326,8 +354,8 @@ impl Registrar {
 
     /// Fails all queued and proposed operations with `error`.
     fn reject_operations(&mut self, error: &RegistrarError) {
-        let proposed = std::mem::take(&mut self.proposed).into_values().flat_map(|(_, callers)| callers);
-        let queued = std::mem::take(&mut self.queue).into_iter().map(|(_, caller)| caller);
+        let proposed = std::mem::take(&mut self.proposed).into_values().flat_map(|proposal| proposal.callers);
+        let queued = std::iter::from_fn(|| self.queue.pop()).map(|(_, (_, caller))| caller);
         reject(proposed.chain(queued), error);
     }
 

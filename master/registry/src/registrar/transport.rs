@@ -1,4 +1,6 @@
-//! Sends and receives Raft messages and snapshots.
+//! Sends and receives Raft messages. A large one goes in pieces, so that heartbeats never wait behind it on the connection.
+
+use std::collections::VecDeque;
 
 use libprocess::{Context, Upid};
 use protobuf::Message as _;
@@ -7,8 +9,39 @@ use raft::eraftpb::{Message, MessageType};
 use super::messages::RaftMessage;
 use super::{Registrar, State};
 use crate::raft::{
-    IncomingSnapshot, OutgoingSnapshot, SnapshotPiece, SnapshotPieceReceived, TransferProgress, decode,
+    IncomingSnapshot, OutgoingSnapshot, PIECE_BYTES, SnapshotPiece, SnapshotPieceReceived, TransferProgress,
+    decode,
 };
+
+/// How many appends may wait for one member. Raft sends again what is dropped.
+const WAITING_MAX: usize = 128;
+
+/// A message that is being sent in pieces.
+pub(super) struct Transfer {
+    pieces: OutgoingSnapshot,
+    content: Content,
+    /// The member would reject these appends if they arrived first.
+    waiting: VecDeque<Message>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Snapshot,
+    /// The entries after this index, from the leader of this term.
+    Entries {
+        index: u64,
+        term: u64,
+    },
+}
+
+impl Content {
+    fn of(message: &Message) -> Content {
+        match message.get_msg_type() {
+            MessageType::MsgSnapshot => Content::Snapshot,
+            _ => Content::Entries { index: message.index, term: message.term },
+        }
+    }
+}
 
 impl Registrar {
     pub(super) fn raft_message(&mut self, from: &Upid, message: RaftMessage, ctx: &mut Context<Self>) {
@@ -52,14 +85,52 @@ impl Registrar {
         let group = self.group().unwrap_or(member.members().group);
         let own = member.id();
         let Some(upid) = self.peers.upid(message.to) else { return };
+        let (kind, content) = (message.get_msg_type(), Content::of(&message));
+        if kind == MessageType::MsgAppend
+            && let Some(transfer) = self.outgoing.get_mut(&message.to)
+        {
+            // While Raft probes a member, it repeats the append after each heartbeat.
+            if content != transfer.content && transfer.waiting.len() < WAITING_MAX {
+                transfer.waiting.push_back(message);
+            }
+            return;
+        }
         let Ok(bytes) = message.write_to_bytes() else { return };
-        if message.get_msg_type() == MessageType::MsgSnapshot {
-            let transfer = ctx.uuid().as_u64_pair().0;
-            let outgoing = OutgoingSnapshot::new(transfer, group, own, message.to, bytes);
-            ctx.send(upid, outgoing.piece());
-            self.outgoing.insert(message.to, outgoing);
+        if kind == MessageType::MsgSnapshot || (kind == MessageType::MsgAppend && bytes.len() > PIECE_BYTES) {
+            let pieces = OutgoingSnapshot::new(ctx.uuid().as_u64_pair().0, group, own, message.to, bytes);
+            ctx.send(upid, pieces.piece());
+            self.outgoing.insert(message.to, Transfer { pieces, content, waiting: VecDeque::new() });
         } else {
             ctx.send(upid, RaftMessage { group, bytes });
+        }
+    }
+
+    /// Call this on every tick.
+    pub(super) fn resend_pieces(&mut self, ctx: &mut Context<Self>) {
+        let mut abandoned = Vec::new();
+        for (&to, transfer) in &mut self.outgoing {
+            match (transfer.pieces.tick(), self.peers.upid(to)) {
+                (Ok(Some(piece)), Some(upid)) => ctx.send(upid, piece),
+                (Ok(_), _) => {}
+                (Err(()), _) => abandoned.push(to),
+            }
+        }
+        for to in abandoned {
+            self.end_transfer(to, false, ctx);
+        }
+    }
+
+    fn end_transfer(&mut self, to: u64, has_arrived: bool, ctx: &mut Context<Self>) {
+        let (Some(transfer), State::Open(open)) = (self.outgoing.remove(&to), &mut self.state) else {
+            return;
+        };
+        if transfer.content == Content::Snapshot {
+            open.member.snapshot_sent(to, has_arrived);
+        }
+        if has_arrived {
+            for message in transfer.waiting {
+                self.send(message, ctx);
+            }
         }
     }
 
@@ -72,7 +143,7 @@ impl Registrar {
         {
             return;
         }
-        // Only the leader sends snapshots, so a transfer from another sender is obsolete.
+        // Only the leader sends pieces, so a transfer from another sender is obsolete.
         if self.incoming.as_ref().is_none_or(|(sender, _)| *sender != from) {
             self.incoming = Some((from, IncomingSnapshot::default()));
         }
@@ -93,15 +164,13 @@ impl Registrar {
         if !self.known_masters.include(at) {
             return;
         }
-        let State::Open(open) = &mut self.state else { return };
         let to = receipt.by;
-        let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
+        let Some(Transfer { pieces: outgoing, .. }) = self.outgoing.get_mut(&to) else { return };
         match outgoing.receipt(&receipt) {
             None => {}
             Some(TransferProgress::Partial) => ctx.send(at, outgoing.piece()),
             Some(TransferProgress::Complete) => {
-                self.outgoing.remove(&to);
-                open.member.snapshot_sent(to, true);
+                self.end_transfer(to, true, ctx);
                 self.drive(ctx);
             }
         }

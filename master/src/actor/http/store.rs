@@ -163,7 +163,7 @@ impl Master {
         }
         // Version 0 is reserved for an absent entry.
         let version = Version(ctx.uuid().as_u64_pair().1.max(1));
-        let limits = self.setup.store_limits;
+        let (limits, turn) = (self.setup.store_limits, team_store::turn_of(&self.setup.security, &owner));
         let change = RegistryOperation::ChangeStore(StoreChange {
             owner,
             version: version.0,
@@ -173,8 +173,9 @@ impl Master {
             max_entries: limits.max_store_entries,
             max_bytes: *limits.max_store_size,
         });
-        let changed =
-            ctx.dispatch(&self.registrar, move |registrar, ctx| registrar.apply(change.into(), ctx));
+        let changed = ctx.dispatch(&self.registrar, move |registrar, ctx| {
+            registrar.apply_in_turn(&turn, change.into(), ctx)
+        });
         changed.flatten().map(move |changed| match changed {
             Ok(Ok(())) => Ok(version),
             Ok(Err(refused @ Refused::OtherVersion { .. })) => Err(StoreError::Conflict(refused.to_string())),
