@@ -18,13 +18,22 @@ pub struct Share {
 /// A team would hold more than its [`Share`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{holder}` would hold {wanted} of the cluster's {capacity} {what}, but nobody may hold more than remains free; delete something"
+    "`{holder}` would hold {wanted} of the cluster's {capacity} {what}, but nobody may hold more than {bound}; delete something"
 )]
 pub struct ShareExceeded {
     holder: String,
     what: &'static str,
     wanted: u64,
     capacity: u64,
+    bound: &'static str,
+}
+
+impl ShareExceeded {
+    /// Says that the holder is a member, whose bound is their team's room.
+    #[must_use]
+    pub fn within_team(self) -> ShareExceeded {
+        ShareExceeded { bound: "remains for their team", ..self }
+    }
 }
 
 impl Share {
@@ -39,7 +48,7 @@ impl Share {
         if more == 0 || wanted <= capacity.saturating_sub(used.saturating_add(more)) {
             return Ok(());
         }
-        Err(ShareExceeded { holder: holder.to_owned(), what, wanted, capacity })
+        Err(ShareExceeded { holder: holder.to_owned(), what, wanted, capacity, bound: "remains free" })
     }
 }
 

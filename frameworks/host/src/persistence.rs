@@ -100,7 +100,25 @@ impl<S: Hosted> PendingWrites<S> {
         own: Size,
         more: Size,
     ) -> Result<(), mesos_auth::share::ShareExceeded> {
-        self.usage.check_share(team, own, more)
+        self.usage.check_share(team, own, Size::default(), more)
+    }
+
+    /// Like [`check_share`](Self::check_share), for a member of a team that holds `of_team`. A member may hold at most as much as
+    /// is free beyond that, which leaves room for their teammates.
+    ///
+    /// # Errors
+    ///
+    /// See [`mesos_auth::share`].
+    pub fn check_share_in_team(
+        &self,
+        member: &str,
+        own: Size,
+        of_team: Size,
+        more: Size,
+    ) -> Result<(), mesos_auth::share::ShareExceeded> {
+        self.usage
+            .check_share(member, own, of_team, more)
+            .map_err(mesos_auth::share::ShareExceeded::within_team)
     }
 
     /// Returns whether there is room to launch. The limit is higher, so that terminated instances are still

@@ -49,18 +49,23 @@ impl Usage {
         })
     }
 
-    pub(super) fn check_share(&self, team: &str, own: Size, more: Size) -> Result<(), ShareExceeded> {
+    /// `withheld` does not count as free.
+    pub(super) fn check_share(
+        &self,
+        holder: &str,
+        own: Size,
+        withheld: Size,
+        more: Size,
+    ) -> Result<(), ShareExceeded> {
         let Some(limits) = self.limits else { return Ok(()) };
-        Share { own: own.entries, used: self.sizes.len() as u64, capacity: limits.entries }.check(
-            more.entries,
-            team,
-            "entries in the store",
-        )?;
-        Share { own: own.bytes, used: self.n_bytes, capacity: limits.bytes }.check(
-            more.bytes,
-            team,
-            "bytes in the store",
-        )
+        let entries = Share {
+            own: own.entries,
+            used: self.sizes.len() as u64 + withheld.entries,
+            capacity: limits.entries,
+        };
+        let bytes = Share { own: own.bytes, used: self.n_bytes + withheld.bytes, capacity: limits.bytes };
+        entries.check(more.entries, holder, "entries in the store")?;
+        bytes.check(more.bytes, holder, "bytes in the store")
     }
 
     /// Returns whether usage would stay below `percent` of the limits after adding `more`.

@@ -1,4 +1,4 @@
-//! Limits each team to its [share](mesos_auth::share) of the store.
+//! Limits each team to its [share](mesos_auth::share) of the store, and each member to a share of that.
 
 use mesos_api::store::Size;
 use mesos_auth::Permissions;
@@ -8,7 +8,7 @@ use mesos_auth::share::ShareExceeded;
 use super::JobScheduler;
 
 impl JobScheduler {
-    /// Checks that the team that owns `role`, if any, may add a job of `n_bytes`.
+    /// Checks that the client and the team that owns `role`, if any, may add a job of `n_bytes`.
     pub(crate) fn check_share(
         &self,
         client: &Permissions,
@@ -29,6 +29,9 @@ impl JobScheduler {
             entries: sum.entries + it.entries,
             bytes: sum.bytes + it.bytes,
         });
-        self.pending_writes.check_share(name, own, Size { entries: 1, bytes: n_bytes as u64 })
+        let more = Size { entries: 1, bytes: n_bytes as u64 };
+        self.pending_writes.check_share(name, own, more)?;
+        let Some(member) = client.name() else { return Ok(()) };
+        self.pending_writes.check_share_in_team(member, self.queue.size_of(member), own, more)
     }
 }
