@@ -1,9 +1,10 @@
 //! The programs of jobs, stored by content hash and decoded only for a launch.
 //!
 //! A program is split in two blobs: the command, which often differs between a user's jobs, and the rest with the
-//! environment, which rarely does. Blobs are not shared between owners, so each counts against one owner's limit.
+//! environment, which rarely does. If a few variables do differ, as `PWD` does, the rest has only those, and a third blob has the others:
+//! the rest of an earlier job. Blobs are not shared between owners, so each counts against one owner's limit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
@@ -27,30 +28,48 @@ const RETAINED_KEY: &str = "queue/retained/";
 const RETAINED_MAX: usize = 2000;
 const RETAINED_BYTES_MAX: usize = 32 << 20;
 
-/// The hashes of a program's blobs.
+/// How many environments of one owner later jobs can build on.
+const BASES_MAX: usize = 4;
+/// A job builds on an environment only if the difference is at most this fraction of its own.
+const DIFFERENCE_MAX: f64 = 0.25;
+
+type Environment = BTreeMap<String, String>;
+
+/// The hashes of a program's blobs: the command, the rest, and optionally the rest whose environment it builds on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct ProgramRef([String; 2]);
+pub(super) struct ProgramRef(Vec<String>);
 
 /// A program that is ready to be stored.
 pub(super) struct EncodedProgram {
     pub(super) reference: ProgramRef,
     texts: [String; 2],
+    /// The size of the whole program.
+    n_bytes: usize,
+    /// Its environment, if the rest has all of it.
+    base: Option<Environment>,
 }
 
 impl EncodedProgram {
-    pub(super) fn new(owner: &str, mut program: Program) -> serde_json::Result<EncodedProgram> {
-        let command = (take(&mut program.command), take(&mut program.label), take(&mut program.output));
-        let texts = [serde_json::to_string(&command)?, serde_json::to_string(&program)?];
-        let hashes = texts.each_ref().map(|text| {
-            let hash = Sha256::new().chain_update(owner).chain_update([0]).chain_update(text).finalize();
-            BASE64_URL_SAFE_NO_PAD.encode(&hash[..24])
-        });
-        Ok(EncodedProgram { reference: ProgramRef(hashes), texts })
-    }
-
     pub(super) fn n_bytes(&self) -> usize {
-        self.texts.iter().map(String::len).sum()
+        self.n_bytes
     }
+}
+
+fn hash(owner: &str, text: &str) -> String {
+    let hash = Sha256::new().chain_update(owner).chain_update([0]).chain_update(text).finalize();
+    BASE64_URL_SAFE_NO_PAD.encode(&hash[..24])
+}
+
+/// Returns the variables that turn `base` into `env`, unless they are too many, or one would have to be removed.
+fn difference(env: &Environment, base: &Environment) -> Option<Environment> {
+    if base.keys().any(|name| !env.contains_key(name)) {
+        return None;
+    }
+    let size = |(name, value): (&String, &String)| name.len() + value.len();
+    let changed = || env.iter().filter(|(name, value)| base.get(*name) != Some(value));
+    let is_small = (changed().map(size).sum::<usize>() as f64)
+        < DIFFERENCE_MAX * env.iter().map(size).sum::<usize>() as f64;
+    is_small.then(|| changed().map(|(name, value)| (name.clone(), value.clone())).collect())
 }
 
 /// What is needed, besides the history, to run an ended job again.
@@ -102,6 +121,8 @@ struct Account {
     active: References,
     retained: References,
     expiries: BTreeSet<(Timestamp, JobId)>,
+    /// The latest whole environments, with the hashes of their blobs. Not stored.
+    bases: VecDeque<(String, Environment)>,
 }
 
 #[derive(Default)]
@@ -141,14 +162,47 @@ impl Programs {
 
     /// Returns the number of an owner's blobs and retained programs, and their size in bytes.
     pub(super) fn stored(&self, owner: &str) -> (usize, usize) {
-        self.accounts.get(owner).map_or((0, 0), |Account { active, retained, expiries }| {
+        self.accounts.get(owner).map_or((0, 0), |Account { active, retained, expiries, .. }| {
             (active.counts.len() + retained.counts.len() + expiries.len(), active.n_bytes + retained.n_bytes)
         })
     }
 
+    pub(super) fn encode(&self, owner: &str, mut program: Program) -> serde_json::Result<EncodedProgram> {
+        let command = (take(&mut program.command), take(&mut program.label), take(&mut program.output));
+        let (command, rest) = (serde_json::to_string(&command)?, serde_json::to_string(&program)?);
+        let (mut hashes, n_bytes) =
+            (vec![hash(owner, &command), hash(owner, &rest)], command.len() + rest.len());
+        let bases = self.accounts.get(owner).into_iter().flat_map(|account| &account.bases);
+        let mut usable =
+            bases.filter(|(hash, _)| self.blobs.contains_key(hash) && !self.blobs.contains_key(&hashes[1]));
+        let Some((base, env)) = usable.find_map(|(hash, base)| Some((hash, difference(&program.env, base)?)))
+        else {
+            return Ok(EncodedProgram {
+                reference: ProgramRef(hashes),
+                texts: [command, rest],
+                n_bytes,
+                base: Some(program.env),
+            });
+        };
+        let rest = serde_json::to_string(&Program { env, ..program })?;
+        hashes.splice(1.., [hash(owner, &rest), base.clone()]);
+        Ok(EncodedProgram { reference: ProgramRef(hashes), texts: [command, rest], n_bytes, base: None })
+    }
+
     /// The caller must [acquire](Self::acquire) the program.
-    pub(super) fn insert(&mut self, program: EncodedProgram) {
-        for (hash, text) in program.reference.0.into_iter().zip(program.texts) {
+    pub(super) fn insert(
+        &mut self,
+        owner: &str,
+        EncodedProgram { reference, texts, base, .. }: EncodedProgram,
+    ) {
+        if let Some(env) = base {
+            let (bases, rest) =
+                (&mut self.accounts.entry(owner.to_owned()).or_default().bases, &reference.0[1]);
+            bases.retain(|(hash, _)| hash != rest);
+            bases.push_front((rest.clone(), env));
+            bases.truncate(BASES_MAX);
+        }
+        for (hash, text) in reference.0.into_iter().zip(texts) {
             if self.blobs.insert(hash.clone(), text).is_none() {
                 self.dirty_blobs.insert(hash);
             }
@@ -160,8 +214,15 @@ impl Programs {
         self.accounts.entry(owner.to_owned()).or_default().active.add(program, &self.blobs);
     }
 
-    pub(super) fn read(&self, ProgramRef([command, rest]): &ProgramRef) -> Option<Program> {
-        let mut program: Program = serde_json::from_str(self.blobs.get(rest)?).ok()?;
+    pub(super) fn read(&self, ProgramRef(hashes): &ProgramRef) -> Option<Program> {
+        let [command, rest, base @ ..] = &hashes[..] else { return None };
+        let decode = |hash: &String| serde_json::from_str::<Program>(self.blobs.get(hash)?).ok();
+        let mut program = decode(rest)?;
+        if let Some(base) = base.first() {
+            let mut env = decode(base)?.env;
+            env.append(&mut program.env);
+            program.env = env;
+        }
         (program.command, program.label, program.output) =
             serde_json::from_str(self.blobs.get(command)?).ok()?;
         Some(program)
@@ -259,5 +320,43 @@ impl Programs {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_in_their_own_directories_store_their_environment_once() {
+        let program = |n: u32| {
+            let mut env: Environment = (0..100).map(|n| (format!("MODULE_{n}"), "x".repeat(100))).collect();
+            env.insert("PWD".to_owned(), format!("/run/{n}"));
+            Program { env, directory: format!("/run/{n}"), ..Program::default() }
+        };
+        let (mut programs, mut references) = (Programs::default(), Vec::new());
+        for n in 0..100 {
+            let encoded = programs.encode("alice", program(n)).unwrap();
+            references.push(encoded.reference.clone());
+            programs.insert("alice", encoded);
+            programs.acquire("alice", &references[n as usize]);
+        }
+        assert!(programs.n_bytes("alice") < 20_000, "{}", programs.n_bytes("alice"));
+
+        // The first job ends and expires, and another leader takes over.
+        let (owner, restarts, first) = ("alice".to_owned(), Counts::default(), references[0].clone());
+        let expired = Retained {
+            owner,
+            program: first,
+            restarts,
+            expires_at: Timestamp(0),
+            lifetime_secs: 0,
+            shipment: None,
+            is_discarded: false,
+        };
+        programs.retain(1, expired, Timestamp(1));
+        let mut stored =
+            programs.take_dirty().into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+        assert_eq!(Programs::load(&mut stored).unwrap().read(&references[7]), Some(program(7)));
     }
 }

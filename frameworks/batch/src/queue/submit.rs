@@ -6,7 +6,7 @@ use mesos_batch_api::{
     Command, IndexSet, Job, JobId, JobSpec, Origin, Owner, Program, State, Submission, Submitted,
 };
 
-use super::programs::{EncodedProgram, ProgramRef, Retained};
+use super::programs::{ProgramRef, Retained};
 use super::record::Record;
 use super::tasks::{self, Tasks};
 use super::{InvalidRequest, LimitError, Queue, QueueError, validate};
@@ -83,7 +83,7 @@ impl Queue {
         if job.spec.shipment.is_some() {
             job.submit_host.clone_from(&program.submit_host);
         }
-        let program = EncodedProgram::new(owner.name(), program).map_err(InvalidRequest::from)?;
+        let program = self.programs.encode(owner.name(), program).map_err(InvalidRequest::from)?;
         let what = "the size of the command, its environment and its values in bytes";
         validate::at_most(what, program.n_bytes(), PROGRAM_BYTES_MAX)?;
         self.check_limits(&owner, 1, stored_size(&job) + program.n_bytes())?;
@@ -91,7 +91,7 @@ impl Queue {
             return Ok(Submitted { id: 0, owner, warnings });
         }
         let reference = program.reference.clone();
-        self.programs.insert(program);
+        self.programs.insert(owner.name(), program);
         Ok(Submitted { id: self.admit(job, key, reference, now), owner, warnings })
     }
 
