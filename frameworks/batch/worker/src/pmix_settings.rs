@@ -4,8 +4,13 @@ use std::sync::OnceLock;
 
 /// Keep `libpmix` from probing the hardware and from creating shared memory, which would delay every step by 25 ms or more. See
 /// "Environment Variables" in hwloc(7). The ranks probe the hardware themselves.
-const SETTINGS: [(&str, &str); 3] =
-    [("HWLOC_COMPONENTS", "no_os,stop"), ("HWLOC_PLUGINS_PATH", "/nonexistent"), ("PMIX_MCA_gds", "hash")];
+const SETTINGS: [(&str, &str); 4] = [
+    ("HWLOC_COMPONENTS", "no_os,stop"),
+    ("HWLOC_PLUGINS_PATH", "/nonexistent"),
+    ("PMIX_MCA_gds", "hash"),
+    // Without it, PMIx 4.2 crashes for a UID that has no entry in passwd(5), as a member's has not.
+    ("HOME", "/nonexistent"),
+];
 
 /// The names of the [`SETTINGS`] that the job's container did not have.
 static ADDED_SETTINGS: OnceLock<Vec<&str>> = OnceLock::new();
