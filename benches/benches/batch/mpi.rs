@@ -17,7 +17,7 @@ fn measure(shell: &Shell, library: &str, interface: &str) -> Result<Option<f64>>
     shell.latency(&format!("srun --mpi={interface} -n{N_RANKS} ./{library}")).map(Some)
 }
 
-pub fn bench() -> Result<()> {
+pub(super) fn bench() -> Result<()> {
     let (_cluster, shell) = super::start(1, N_RANKS)?;
     let slurm = if is_full() { Slurm::start(N_RANKS)? } else { None };
     for (library, interface) in LIBRARIES {
