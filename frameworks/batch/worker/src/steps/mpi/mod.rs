@@ -9,6 +9,7 @@ mod pmi;
 mod pmix;
 mod pmix_library;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -43,18 +44,23 @@ impl World {
     }
 }
 
-/// Returns the variable that keeps Open MPI off the bridges of containers, unless the user has chosen its interfaces. A bridge has the
-/// same address on every node, so a rank that tries it reaches its own node, and hangs.
+/// Returns the variable that keeps Open MPI off the agent's own interfaces, unless the user has chosen its interfaces. These have the
+/// same addresses on every node, so a rank that tries one reaches its own node, and hangs.
 pub(super) fn exclusion_of_bridges(env: &[(String, String)]) -> Option<(String, String)> {
-    const OWN_PREFIXES: [&str; 2] = ["mesosbr", "mesosvx"];
+    let all = nix::ifaddrs::getifaddrs().ok()?;
+    let with_ipv4 =
+        all.filter(|interface| interface.address.is_some_and(|address| address.as_sockaddr_in().is_some()));
+    exclusion_among(with_ipv4.map(|interface| interface.interface_name).collect(), env)
+}
+
+fn exclusion_among(interfaces: BTreeSet<String>, env: &[(String, String)]) -> Option<(String, String)> {
+    const OWN_PREFIX: &str = "mesos";
     const VARIABLE: &str = "OMPI_MCA_btl_tcp_if_exclude";
     const OPEN_MPI_DEFAULT: &str = "127.0.0.1/8,sppp";
     if env.iter().any(|(name, _)| name == VARIABLE || name == "OMPI_MCA_btl_tcp_if_include") {
         return None;
     }
-    let interfaces = nix::net::if_::if_nameindex().ok()?;
-    let names = interfaces.iter().filter_map(|interface| interface.name().to_str().ok());
-    let own = Vec::from_iter(names.filter(|name| OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))));
+    let own = Vec::from_iter(interfaces.into_iter().filter(|name| name.starts_with(OWN_PREFIX)));
     (!own.is_empty()).then(|| (VARIABLE.to_owned(), format!("{OPEN_MPI_DEFAULT},{}", own.join(","))))
 }
 
@@ -161,5 +167,19 @@ impl Servers {
     /// Returns whether the other ranks of an MPI program would wait forever for a rank that has ended so.
     pub(super) fn is_missed(&self, rank: u32, exit: &Exit) -> bool {
         self.member.is_missed(rank, exit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn open_mpi_avoids_all_interfaces_of_the_agent_unless_the_user_has_chosen() {
+        let interfaces = || ["eth0", "lo", "mesosbrac1d0001", "mesossv3ef0f818"].map(str::to_owned).into();
+        let (_, excluded) = exclusion_among(interfaces(), &[]).unwrap();
+        assert_eq!(excluded, "127.0.0.1/8,sppp,mesosbrac1d0001,mesossv3ef0f818");
+        let chosen = [("OMPI_MCA_btl_tcp_if_include".to_owned(), "eth0".to_owned())];
+        assert_eq!(exclusion_among(interfaces(), &chosen), None);
     }
 }
