@@ -8,7 +8,7 @@ import { number } from '../words.js'
 const INTERVAL = 15
 /** A chart has the shortest of these spans that holds the history. */
 const SPANS = [300, 900, 3600, 10800]
-const resources = { cpus: 'CPUs', mem: 'Memory, MB', gpus: 'GPUs', gpu_mem: 'GPU memory, MB' }
+const resources = { cpus: 'CPUs', mem: 'Memory, MB', gpus: 'GPUs', gpu_mem: 'GPU MB' }
 
 /** `lineOf(samples, resource)` returns the values of a `Plot`. A time without a sample counts as 0. */
 export function useUsage(of) {
