@@ -20,7 +20,7 @@ use super::pmix_library::{
 };
 use super::{ToExchange, World};
 
-static SERVER: OnceLock<Result<Library, String>> = OnceLock::new();
+static SERVER: OnceLock<Result<Library, Arc<io::Error>>> = OnceLock::new();
 
 /// The running steps, by namespace.
 static MEMBERS: Mutex<BTreeMap<String, Arc<Member>>> = Mutex::new(BTreeMap::new());
@@ -54,7 +54,7 @@ pub(super) struct Namespace {
 impl Namespace {
     /// Blocks. The first call starts the server, with its files in `directory`.
     pub(super) fn register(member: &Arc<Member>, directory: &Path) -> io::Result<Namespace> {
-        let server = SERVER.get_or_init(|| start_server(directory).map_err(|error| error.to_string()));
+        let server = SERVER.get_or_init(|| start_server(directory).map_err(Arc::new));
         let (library, world) = (server.as_ref().map_err(|why| io::Error::other(why.clone()))?, &member.world);
         let infos = Infos::new(attributes(library, world)?)?;
         let (name, n_local) =

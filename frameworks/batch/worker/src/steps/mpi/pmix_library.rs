@@ -10,6 +10,19 @@ use nix::libc;
 
 const SONAME: &CStr = c"libpmix.so.2";
 
+/// Why `libpmix` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoadError {
+    #[error("the static binary cannot load libpmix; install the .deb or .rpm package")]
+    StaticBinary,
+    #[error("the worker has the C library of its node, and cannot load libpmix from an image")]
+    InImage,
+    #[error("this node has no libpmix.so.2; install it, as with `apt-get install libpmix-dev`")]
+    NotInstalled,
+    #[error("libpmix lacks {0}")]
+    MissingFunction(String),
+}
+
 pub(super) type Status = c_int;
 
 pub(super) const SUCCESS: Status = 0;
@@ -180,7 +193,7 @@ pub(super) struct Module {
         *mut c_void,
     ) -> Status,
     pub(super) direct_modex: unsafe extern "C" fn(&Proc, *const Info, usize, OnModex, *mut c_void) -> Status,
-    /// Null pointers for the other requests, with room for those of later versions.
+    /// Null pointers for the unsupported callbacks, including the callbacks that later versions add.
     pub(super) unsupported: [usize; 64],
 }
 
@@ -202,21 +215,17 @@ pub(super) type Generate = unsafe extern "C" fn(*const c_char, &mut *mut c_char)
 
 impl Library {
     /// Returns why it cannot be loaded as the error.
-    pub(super) fn load() -> Result<Library, String> {
+    pub(super) fn load() -> Result<Library, LoadError> {
         if mesos_process_tree::is_static() {
-            return Err("the static binary cannot load libpmix; install the .deb or .rpm package".to_owned());
+            return Err(LoadError::StaticBinary);
         }
         if std::env::var_os(mesos_api::built_in::DIGEST_VARIABLE).is_some() {
-            return Err(
-                "the worker has the C library of its node, and cannot load libpmix from an image".to_owned()
-            );
+            return Err(LoadError::InImage);
         }
         // SAFETY: the name is a C string. The library's plugins need its symbols to be global.
         let handle = unsafe { libc::dlopen(SONAME.as_ptr(), libc::RTLD_NOW | libc::RTLD_GLOBAL) };
         if handle.is_null() {
-            return Err(
-                "this node has no libpmix.so.2; install it, as with `apt-get install libpmix-dev`".to_owned()
-            );
+            return Err(LoadError::NotInstalled);
         }
         // SAFETY: each field has the type that the standard gives its function, and the library is never unloaded.
         unsafe {
@@ -237,11 +246,11 @@ impl Library {
 /// # Safety
 ///
 /// `handle` must be from dlopen(3), and `F` must be the type of a pointer to the function.
-unsafe fn function<F>(handle: *mut c_void, name: &CStr) -> Result<F, String> {
+unsafe fn function<F>(handle: *mut c_void, name: &CStr) -> Result<F, LoadError> {
     // SAFETY: see above.
     let address = unsafe { libc::dlsym(handle, name.as_ptr()) };
     if address.is_null() {
-        return Err(format!("libpmix lacks {}", name.to_string_lossy()));
+        return Err(LoadError::MissingFunction(name.to_string_lossy().into_owned()));
     }
     // SAFETY: see above.
     Ok(unsafe { std::mem::transmute_copy(&address) })
