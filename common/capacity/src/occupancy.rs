@@ -1,4 +1,4 @@
-//! Decides which GPU a share goes on, and which preemptible tasks give way. The master acts on these answers, and the
+//! Chooses the GPU for a share, and the tasks to preempt. The master acts on these answers, and the
 //! schedulers use them to choose among agents.
 
 use std::cmp::Reverse;

@@ -137,7 +137,7 @@ struct PartitionFlags {
     /// Make all its jobs preemptible.
     #[arg(long = "preemptible")]
     is_preemptible: bool,
-    /// Make only those of its jobs preemptible that ask for it, as in a new partition.
+    /// Undo --preemptible: each job chooses for itself, as in a new partition.
     #[arg(long = "no-preemptible", conflicts_with = "is_preemptible")]
     is_not_preemptible: bool,
     /// How long a preemptible job may take to stop, up to 4mins. A new partition has 30secs.

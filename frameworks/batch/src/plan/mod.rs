@@ -313,7 +313,7 @@ impl Planner {
         Some(placement)
     }
 
-    /// Numbers the CPUs and GPUs of a part. It may get those of the jobs that give way to it.
+    /// Numbers the CPUs and GPUs of a part. It may reuse the IDs of the jobs that it preempts.
     fn share_of(&self, part: &BookedPart, earlier: &[Placement]) -> NodeShare {
         let (cpus, gpus) = (part.resources.get(&Name::CPUS), part.resources.get(&Name::GPUS));
         let n_whole_cpus = if cpus.is_whole() { shape::whole(cpus) } else { 0 };

@@ -18,7 +18,7 @@ fn set_of(cpus: &[usize]) -> Option<CpuSet> {
     cpus.iter().try_for_each(|cpu| set.set(*cpu)).ok().filter(|()| !cpus.is_empty()).map(|()| set)
 }
 
-/// Returns the variables in which Slurm tells a rank that it is bound to `cpus`, or else to those of this thread.
+/// Returns a rank's `SLURM_CPU_BIND*` variables. Without `cpus`, the rank inherits this thread's affinity.
 pub(crate) fn variables(cpus: Option<&CpuSet>) -> [(String, String); 4] {
     let ids = match cpus {
         Some(set) => (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true)).collect(),

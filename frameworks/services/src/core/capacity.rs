@@ -1,5 +1,5 @@
-//! What offers do not show: who holds the rest of each agent. It decides where CPUs may be overcommitted, which GPU a share goes on,
-//! and where a launch costs preemptible jobs the least.
+//! The master's report of each agent's allocations. Placement uses it to overcommit CPUs, to choose the GPU for a share, and to
+//! preempt as little work as possible.
 //!
 //! The master's report is up to a second old, so the master checks each launch again. Nothing here is stored.
 
@@ -172,7 +172,7 @@ impl ClusterCapacity {
         choice.ok_or(Mismatch::InsufficientGpus)
     }
 
-    /// Returns the most CPUs that an instance may take on `agent` beyond its offer: those of jobs, within its team's limit.
+    /// Returns how many CPUs an instance may overcommit on `agent`. Only CPUs that jobs hold count, and the team's limit applies.
     pub(super) fn cpus_to_borrow(&self, agent: &str, demand: &Demand) -> Scalar {
         let Some(agent) = self.agents.get(agent) else { return Scalar::ZERO };
         let fits_beside_services = agent.service_cpus + demand.cpus <= agent.occupancy.total.get(&Name::CPUS);
