@@ -19,6 +19,10 @@ pub(crate) fn is_portable(name: &[u8]) -> bool {
 
 /// Lists the portable attributes, without following a symlink.
 pub(crate) fn names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    // Most files have none, and the kernel would allocate and clear a buffer as large as ours.
+    if llistxattr(path, &mut [0u8; 0][..]) == Ok(0) {
+        return Ok(Vec::new());
+    }
     let mut list = Vec::with_capacity(XATTR_MAX);
     match llistxattr(path, spare_capacity(&mut list)) {
         Ok(_) | Err(Errno::NOTSUP) => {}

@@ -18,6 +18,7 @@ mod platform;
 mod progress;
 mod prune;
 mod pull;
+mod read_ahead;
 mod reference;
 mod registry;
 mod stack;

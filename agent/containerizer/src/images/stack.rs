@@ -15,7 +15,7 @@ use rustix::io::Errno;
 /// The kernel's limit for one path. See path_resolution(7).
 const SYMLINKS_MAX: usize = 40;
 /// Bounds the recursion of all code that walks a layer.
-const DEPTH_MAX: usize = 256;
+pub(super) const DEPTH_MAX: usize = 256;
 
 /// The directories of an image's layers, the top one first.
 pub(crate) struct LayerStack(Vec<PathBuf>);

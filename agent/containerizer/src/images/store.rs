@@ -17,6 +17,7 @@ use super::error::{LAYERS_MAX, PullError};
 use super::manifest::{ArchiveManifest, DOCUMENT_MAX, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::prune::ImagesInUse;
+use super::read_ahead::ReadAhead;
 use super::reference::Reference;
 use super::{ImageSettings, layer};
 use crate::host::paths::make_private;
@@ -108,6 +109,19 @@ pub(super) struct Store {
     pub(super) cleared: Arc<Once>,
 }
 
+/// The compressed bytes of a layer.
+pub(super) trait Blob: Read + Send {
+    /// Waits until all bytes are known to be the layer's. Nothing that was made from them is kept before.
+    fn verify(self) -> Result<(), PullError>;
+}
+
+/// A file of an archive, whose own hash names the layer.
+impl Blob for File {
+    fn verify(self) -> Result<(), PullError> {
+        Ok(())
+    }
+}
+
 /// The decompressed data that a pull writes to the store. Each read makes room, and fails once the pull is cancelled.
 struct Incoming<'a, R>(R, &'a Store, &'a Progress);
 
@@ -181,13 +195,13 @@ impl Store {
     }
 
     /// Unpacks the layers that are not in the store yet, lowest first. `blob` returns the blob of the nth layer.
-    pub(super) fn add_layers(
+    pub(super) fn add_layers<B: Blob>(
         &self,
         reference: &Reference,
         names: &[String],
         staging: &Path,
         progress: &Progress,
-        mut blob: impl FnMut(usize) -> Result<File, PullError>,
+        mut blob: impl FnMut(usize) -> Result<B, PullError>,
     ) -> Result<(), PullError> {
         let failed = |source| PullError::Unpack { image: reference.to_string(), source };
         let (mut lower, mut staged) = (Vec::new(), Vec::new());
@@ -198,9 +212,15 @@ impl Store {
                 lower.push(self.layer(name));
             } else {
                 progress.log(&format!("the image `{reference}`: layer {} of {}", n + 1, names.len()));
-                let tar = layer::decompress(blob(n)?).map_err(failed)?;
-                layer::unpack(Incoming(tar, self, progress), &lower, &staging.join(name), ids)
-                    .map_err(failed)?;
+                let mut blob = blob(n)?;
+                let unpacked = std::thread::scope(|scope| {
+                    let packed = &mut blob;
+                    let tar = ReadAhead::spawn(scope, move || layer::decompress(packed));
+                    layer::unpack(Incoming(tar, self, progress), &lower, &staging.join(name), ids)
+                });
+                // First, because a failed or corrupt download also fails the unpacking.
+                blob.verify()?;
+                unpacked.map_err(failed)?;
                 lower.push(staging.join(name));
                 staged.push(name.as_str());
             }

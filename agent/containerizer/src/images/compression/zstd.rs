@@ -1,63 +1,61 @@
-//! A multi-frame zstd decoder. The library decodes a single frame, but a layer may have one frame per file.
+//! Decodes concatenated zstd frames. Unlike the library's reader, it accepts zeros after the last frame.
 
 use std::io::{self, BufRead, Read};
 
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, get_error_name};
 
 pub(super) struct MultiFrameDecoder<R> {
     packed: R,
-    decoder: FrameDecoder,
+    decoder: DCtx<'static>,
+    is_in_frame: bool,
 }
 
 impl<R> MultiFrameDecoder<R> {
     pub(super) fn new(packed: R) -> MultiFrameDecoder<R> {
-        MultiFrameDecoder { packed, decoder: FrameDecoder::new() }
+        MultiFrameDecoder { packed, decoder: DCtx::create(), is_in_frame: false }
     }
 }
 
 impl<R: BufRead> Read for MultiFrameDecoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.decoder.can_collect() == 0 {
-            if !self.decoder.is_finished() {
-                let one = BlockDecodingStrategy::UptoBlocks(1);
-                self.decoder.decode_blocks(&mut self.packed, one).map_err(io::Error::other)?;
-                continue;
-            }
-            let checksum = self.decoder.get_checksum_from_data();
-            if checksum.is_some() && checksum != self.decoder.get_calculated_checksum() {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "a zstd frame does not match its checksum",
-                ));
-            }
+        let mut output = OutBuffer::around(buffer);
+        while output.pos() == 0 && output.capacity() > 0 {
+            let packed = self.packed.fill_buf()?;
             // No frame starts with a zero, so that is padding.
-            if matches!(self.packed.fill_buf()?, [] | [0, ..]) {
-                return Ok(0);
+            if !self.is_in_frame && matches!(packed, [] | [0, ..]) {
+                break;
             }
-            match self.decoder.reset(&mut self.packed) {
-                Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                    length,
-                    ..
-                })) => {
-                    io::copy(&mut self.packed.by_ref().take(length.into()), &mut io::sink())?;
-                }
-                begun => begun.map_err(io::Error::other)?,
+            let is_at_end = packed.is_empty();
+            let mut input = InBuffer::around(packed);
+            let n_wanted = self.decoder.decompress_stream(&mut output, &mut input).map_err(|code| {
+                io::Error::new(io::ErrorKind::InvalidData, format!("zstd: {}", get_error_name(code)))
+            })?;
+            let n_consumed = input.pos();
+            self.packed.consume(n_consumed);
+            self.is_in_frame = n_wanted > 0;
+            if is_at_end && self.is_in_frame && output.pos() == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        self.decoder.read(buffer)
+        Ok(output.pos())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+    use std::io::Write;
 
     use super::*;
 
+    fn frame(text: &str) -> Vec<u8> {
+        let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
+        encoder.include_checksum(true).unwrap();
+        encoder.write_all(text.as_bytes()).unwrap();
+        encoder.finish().unwrap()
+    }
+
     #[test]
     fn all_frames_are_read_and_truncation_is_an_error() {
-        let frame = |text: &str| compress_to_vec(text.as_bytes(), CompressionLevel::Fastest);
         let skipped = vec![0x50, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7];
         let packed = [frame("one "), skipped, frame("two")].concat();
         assert_eq!(io::read_to_string(MultiFrameDecoder::new(&packed[..])).unwrap(), "one two");
@@ -65,8 +63,14 @@ mod tests {
     }
 
     #[test]
+    fn zeros_after_the_last_frame_are_ignored() {
+        let packed = [frame("one"), vec![0; 512]].concat();
+        assert_eq!(io::read_to_string(MultiFrameDecoder::new(&packed[..])).unwrap(), "one");
+    }
+
+    #[test]
     fn a_changed_byte_fails_the_checksum() {
-        let mut packed = compress_to_vec(&b"one"[..], CompressionLevel::Uncompressed);
+        let mut packed = frame("one");
         *packed.iter_mut().find(|byte| **byte == b'o').unwrap() = b'a';
         let error = io::read_to_string(MultiFrameDecoder::new(&packed[..])).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);

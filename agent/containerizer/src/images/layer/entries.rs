@@ -141,15 +141,20 @@ impl<R: BufRead> EntryReader<R> {
         Ok(Some(Entry { path, kind, attributes: pax.attributes(&header)? }))
     }
 
-    /// Writes the data of the current entry.
-    pub(super) fn write_data(&mut self, sparse: Option<&SparseMap>, mut file: File) -> io::Result<()> {
-        let Some(sparse) = sparse else { return write_all(&mut self.stream, &mut file) };
+    /// Writes the data of the current entry, and returns the number of its bytes.
+    pub(super) fn write_data(&mut self, sparse: Option<&SparseMap>, file: &mut File) -> io::Result<u64> {
+        let n_bytes = self.stream.limit();
+        let Some(sparse) = sparse else {
+            write_all(&mut self.stream, file)?;
+            return Ok(n_bytes);
+        };
         for extent in sparse.extents.chunks(2) {
             let &[offset, length] = extent else { return Err(invalid("sparse map")) };
             file.seek(SeekFrom::Start(offset))?;
-            write_all(&mut self.stream.by_ref().take(length), &mut file)?;
+            write_all(&mut self.stream.by_ref().take(length), file)?;
         }
-        file.set_len(sparse.file_size)
+        file.set_len(sparse.file_size)?;
+        Ok(n_bytes)
     }
 
     fn begin_data(&mut self, size: u64) {

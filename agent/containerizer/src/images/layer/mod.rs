@@ -13,24 +13,28 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::hash::BuildHasher;
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
 use mesos_api::team_ids::TeamIds;
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use nix::libc;
+use rustix::fs::{CWD, FileType, Mode, Timespec, mknodat};
 use rustix::io::Errno;
 
 use self::entries::{Entry, EntryKind, EntryReader};
 use super::attributes::{Attributes, mtime_of, set_mtime};
 use super::compression::Compression;
 use super::copy::copy_file;
-use super::stack::{LayerStack, Node, lstat};
+use super::stack::{DEPTH_MAX, LayerStack, Node, lstat};
 use crate::host::owners;
 use crate::host::user_namespace::is_rootless;
 
 /// The read buffer size.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
+/// A file of this size goes to the disk while the next ones are unpacked. Smaller ones are faster to write together.
+const EARLY_WRITEBACK_BYTES: u64 = 512 << 10;
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// Hides all lower entries of a directory.
 const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
@@ -55,8 +59,7 @@ pub(super) fn unpack(tar: impl Read, lower: &[PathBuf], to: &Path, ids: Option<T
     fs::create_dir(to)?;
     let stack = LayerStack::new(lower.iter().cloned().chain([to.to_owned()]));
     let root_id = ids.map_or(0, TeamIds::root);
-    let mut layer =
-        LayerWriter { root: to, root_id, last_parent: stack.root(), stack, added: HashSet::new() };
+    let mut layer = LayerWriter { root: to, root_id, stack, added: HashSet::new(), open: Vec::new() };
     let records_owners = is_rootless();
     while let Some(mut entry) = reader.next_entry()? {
         ids.into_iter().for_each(|ids| entry.attributes.shift(ids));
@@ -67,6 +70,7 @@ pub(super) fn unpack(tar: impl Read, lower: &[PathBuf], to: &Path, ids: Option<T
             io::Error::new(error.kind(), format!("`{}`: {error}", libprocess::quoted(&entry.path.display())))
         })?;
     }
+    layer.close_all()?;
     // Verifies the checksum of the compression.
     io::copy(&mut tar, &mut io::sink())?;
     remove(&to.join(AUFS_LINKS))
@@ -80,8 +84,16 @@ struct LayerWriter<'a> {
     stack: LayerStack,
     /// The keyed hashes of the paths that this layer has added, with their ancestors. Whiteouts do not apply to them.
     added: HashSet<u64>,
-    /// The directory of the previous entry. It saves most lookups in the lower layers.
-    last_parent: Node,
+    /// The directory of the previous entry, after some of its ancestors. An archive mostly lists a tree depth first, so they
+    /// save most lookups in the lower layers.
+    open: Vec<OpenDirectory>,
+}
+
+/// A directory of this layer to which entries are being added.
+struct OpenDirectory {
+    node: Node,
+    /// Its modification time, which is restored when it is closed.
+    mtime: Timespec,
 }
 
 impl LayerWriter<'_> {
@@ -90,7 +102,7 @@ impl LayerWriter<'_> {
         // Like Docker, ignore an entry for the root directory.
         let Some((parent, name)) = path.parent().zip(path.file_name()) else { return Ok(()) };
         if let Some(hidden) = name.as_bytes().strip_prefix(WHITEOUT_PREFIX) {
-            self.last_parent = self.stack.root();
+            self.close_all()?;
             let parent = self.stack.resolve(parent)?;
             return match hidden {
                 b"" | b"." | b".." => Err(io::Error::other("the whiteout names no file")),
@@ -99,14 +111,57 @@ impl LayerWriter<'_> {
                 _ => self.hide(&self.copy_up(&parent.path)?, OsStr::from_bytes(hidden)),
             };
         }
-        if self.last_parent.path != parent {
-            self.last_parent = self.copy_up(&self.stack.resolve(parent)?.path)?;
-        }
-        self.add(&self.last_parent, name, entry, reader)?;
-        for path in self.last_parent.path.join(name).ancestors() {
+        let directory = self.enter_directory(parent)?;
+        self.add(&directory.node, name, entry, reader)?;
+        for path in directory.node.path.join(name).ancestors() {
             if !self.added.insert(self.added.hasher().hash_one(path)) {
                 break;
             }
+        }
+        self.open.push(directory);
+        Ok(())
+    }
+
+    /// Makes `path` a directory of this layer. Leaves only its ancestors in `open`.
+    fn enter_directory(&mut self, path: &Path) -> io::Result<OpenDirectory> {
+        while let Some(directory) = self.open.pop_if(|directory| !path.starts_with(&directory.node.path)) {
+            self.close(directory)?;
+        }
+        if let Some(directory) = self.open.pop_if(|directory| directory.node.path == path) {
+            return Ok(directory);
+        }
+        let node = match self.child_of_open_directory(path)? {
+            Some(node) => node,
+            None => {
+                // A symlink may lead anywhere.
+                self.close_all()?;
+                self.copy_up(&self.stack.resolve(path)?.path)?
+            }
+        };
+        let mtime = mtime_of(&fs::symlink_metadata(self.root.join(&node.path))?);
+        Ok(OpenDirectory { node, mtime })
+    }
+
+    /// Makes `path` a directory of this layer if it is a directory directly below the innermost open one.
+    fn child_of_open_directory(&self, path: &Path) -> io::Result<Option<Node>> {
+        let (Some(OpenDirectory { node: parent, .. }), Some(name)) = (self.open.last(), path.file_name())
+        else {
+            return Ok(None);
+        };
+        let is_too_deep = path.iter().count() > DEPTH_MAX;
+        if path.parent() != Some(&parent.path) || is_too_deep || !self.stack.child(parent, name)?.is_dir() {
+            return Ok(None);
+        }
+        self.make_directory(parent, name).map(Some)
+    }
+
+    fn close(&self, directory: OpenDirectory) -> io::Result<()> {
+        set_mtime(&self.root.join(directory.node.path), directory.mtime)
+    }
+
+    fn close_all(&mut self) -> io::Result<()> {
+        while let Some(directory) = self.open.pop() {
+            self.close(directory)?;
         }
         Ok(())
     }
@@ -122,7 +177,10 @@ impl LayerWriter<'_> {
         match &entry.kind {
             EntryKind::Directory => drop(self.make_directory(parent, name)?),
             EntryKind::File(sparse) => {
-                replace(&path, || reader.write_data(sparse.as_ref(), File::create_new(&path)?))?
+                let mut file = create_file(&path)?;
+                if reader.write_data(sparse.as_ref(), &mut file)? >= EARLY_WRITEBACK_BYTES {
+                    start_writeback(&file);
+                }
             }
             EntryKind::Symlink(target) => replace(&path, || symlink(target, &path))?,
             EntryKind::Special(kind, device) => {
@@ -215,6 +273,23 @@ fn normalize(path: &Path) -> io::Result<PathBuf> {
         }
     }
     Ok(normal)
+}
+
+/// Creates a file in place of whatever is at `path`, which is mostly nothing.
+fn create_file(path: &Path) -> io::Result<File> {
+    match File::create_new(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            remove(path)?;
+            File::create_new(path)
+        }
+        created => created,
+    }
+}
+
+/// Does not wait. If it fails, the store's syncfs(2) writes the file, or reports why it cannot. See sync_file_range(2).
+fn start_writeback(file: &File) {
+    // SAFETY: the call takes no pointers.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Removes `path` and calls `create`. The parent directory keeps its modification time.

@@ -122,6 +122,13 @@ fn implied_directories_and_hard_links_keep_their_attributes() {
 }
 
 #[test]
+fn a_directory_keeps_its_time_whatever_the_order_of_its_entries() {
+    let unpacked = unpack_all(&tars(&["a/ a/b/ l>a/b a/b/x a/y c l/z a/b/w a/.wh.v a/u"])).unwrap();
+    let mtime = |path: &str| fs::metadata(unpacked.path().join("0").join(path)).unwrap().mtime();
+    assert_eq!([mtime("a"), mtime("a/b")], [1000, 1001]);
+}
+
+#[test]
 fn malicious_and_truncated_layers_are_refused() {
     let (deep, long) = ("d/".repeat(300), "./".repeat(1 << 19));
     for words in

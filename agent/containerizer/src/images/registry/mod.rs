@@ -1,25 +1,24 @@
 //! Pulls images over the Docker Registry HTTP API V2. See the OCI distribution spec.
 
+mod download;
 mod session;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read};
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::channel;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ring::digest::{Context as Hash, SHA256};
 use serde::de::DeserializeOwned;
 use ureq::Body;
 use ureq::http::{Method, Response, StatusCode};
 
+use self::download::{BlobWriter, blob_in};
 use self::session::RegistrySession;
-use super::digest::{digits, hash_of, is_sha256};
+use super::digest::{hash_of, is_sha256};
 use super::error::{PullError, RegistryError};
 use super::http::header;
 use super::layer::CHUNK_BYTES;
@@ -63,13 +62,6 @@ pub(super) enum Resolved {
 pub(super) struct Document<T> {
     content: T,
     digest: String,
-}
-
-/// The downloaded part of a blob.
-struct PartialBlob {
-    file: File,
-    hash: Hash,
-    length: u64,
 }
 
 impl<'a> ImageRegistry<'a> {
@@ -146,76 +138,70 @@ impl<'a> ImageRegistry<'a> {
         Ok((digest, manifest.layers, config))
     }
 
-    /// Downloads the layers concurrently, while this thread unpacks them in order.
+    /// Downloads the layers concurrently, while this thread unpacks them in order as they arrive.
     fn add_layers(&self, blobs: &[Descriptor], names: &[String], staging: &Path) -> Result<(), PullError> {
-        let missing: Vec<_> = blobs.iter().enumerate().filter(|(n, _)| !self.store.has(&names[*n])).collect();
+        let (mut downloads, mut readers, mut total_bytes) = (Vec::new(), BTreeMap::new(), 0u64);
+        for (n, blob) in blobs.iter().enumerate().filter(|(n, _)| !self.store.has(&names[*n])) {
+            let (writer, reader) =
+                blob_in(self, staging).map_err(|error| self.failed(RegistryError::Write(error)))?;
+            downloads.push((blob, writer));
+            readers.insert(n, reader);
+            total_bytes = total_bytes.saturating_add(blob.size.unwrap_or(0));
+        }
         self.progress.state().downloaded_bytes = 0;
-        self.progress.state().total_bytes =
-            missing.iter().filter_map(|it| it.1.size).fold(0, u64::saturating_add);
-        let (missing, next) = (&missing, &AtomicUsize::new(0));
+        self.progress.state().total_bytes = total_bytes;
+        let n_threads = CONCURRENT_LAYERS.min(downloads.len());
+        // Only the threads own the queue, so no reader waits for a download once they are gone.
+        let queue = Arc::new(Mutex::new(downloads.into_iter()));
         std::thread::scope(|scope| {
-            let (sender, downloads) = channel();
-            for sender in vec![sender; CONCURRENT_LAYERS.min(missing.len())] {
+            for queue in vec![queue; n_threads] {
                 scope.spawn(move || {
-                    while let Some(&(n, blob)) = missing.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        // Sending fails only if the pull is over.
-                        let _ = sender.send((n, self.download(blob, staging)));
+                    let next = || queue.lock().ok()?.next();
+                    while let Some((blob, mut writer)) = next() {
+                        let outcome = self.download(blob, &mut writer);
+                        writer.finish(outcome);
                     }
                 });
             }
-            let mut downloaded = BTreeMap::new();
-            let added = self.store.add_layers(self.reference, names, staging, self.progress, |wanted| {
-                loop {
-                    if let Some(result) = downloaded.remove(&wanted) {
-                        return result;
-                    }
-                    let (n, result) =
-                        downloads.recv().map_err(|_| self.failed(RegistryError::ThreadPanicked))?;
-                    downloaded.insert(n, result.map_err(|error| self.failed(error)));
-                }
+            let added = self.store.add_layers(self.reference, names, staging, self.progress, |n| {
+                readers.remove(&n).ok_or_else(|| self.failed(RegistryError::Cancelled))
             });
             self.is_done.store(true, Ordering::Relaxed);
             added
         })
     }
 
-    /// Downloads a blob into an unnamed file, and verifies its digest.
-    fn download(&self, blob: &Descriptor, staging: &Path) -> Result<File, RegistryError> {
-        let file = tempfile::tempfile_in(staging).map_err(RegistryError::Write)?;
-        let mut partial = PartialBlob { file, hash: Hash::new(&SHA256), length: 0 };
+    /// Downloads a blob, and verifies its digest.
+    fn download(&self, blob: &Descriptor, partial: &mut BlobWriter) -> Result<(), RegistryError> {
         let mut attempt = || {
-            let before = partial.length;
-            match self.resume(blob, &mut partial) {
+            let before = partial.length();
+            match self.resume(blob, partial) {
                 // An attempt that made progress does not count against the retries.
-                Err(RegistryError::Download(_)) if partial.length > before => Ok(false),
+                Err(RegistryError::Download(_)) if partial.length() > before => Ok(false),
                 result => result.map(|()| true),
             }
         };
         while !self.with_retries(RETRY_AFTER_MAX_SECS, &mut attempt)? {}
-        verify(&blob.digest, digits(partial.hash.finish()))?;
-        partial.file.rewind().map_err(RegistryError::Write)?;
-        Ok(partial.file)
+        verify(&blob.digest, partial.hash())
     }
 
     /// Downloads the rest of a blob. Each attempt starts at the registry, because a signed redirect may have expired.
-    fn resume(&self, blob: &Descriptor, partial: &mut PartialBlob) -> Result<(), RegistryError> {
-        let range = format!("bytes={}-", partial.length);
-        let range = (partial.length > 0).then_some(("Range", range.as_str()));
+    fn resume(&self, blob: &Descriptor, partial: &mut BlobWriter) -> Result<(), RegistryError> {
+        let range = format!("bytes={}-", partial.length());
+        let range = (partial.length() > 0).then_some(("Range", range.as_str()));
         let response =
             self.session.request(&Method::GET, &format!("blobs/{}", blob.digest), range.as_slice())?;
         // If the server ignores the range, skip the bytes already read. Blobs are immutable.
-        let skipped = if response.status() == StatusCode::OK { partial.length } else { 0 };
+        let skipped = if response.status() == StatusCode::OK { partial.length() } else { 0 };
         let mut body = response.into_body().into_reader();
         io::copy(&mut body.by_ref().take(skipped), &mut io::sink()).map_err(RegistryError::Download)?;
         let (mut buffer, size) = (vec![0; CHUNK_BYTES], blob.size.filter(|size| *size > 0));
         while let n @ 1.. = body.read(&mut buffer).map_err(RegistryError::Download)? {
             self.check_cancelled()?;
             self.store.make_room(self.progress).map_err(RegistryError::Write)?;
-            partial.file.write_all(&buffer[..n]).map_err(RegistryError::Write)?;
-            partial.hash.update(&buffer[..n]);
-            partial.length += n as u64;
+            partial.append(&buffer[..n]).map_err(RegistryError::Write)?;
             self.progress.state().downloaded_bytes += n as u64;
-            if size.is_some_and(|size| partial.length >= size) {
+            if size.is_some_and(|size| partial.length() >= size) {
                 return Ok(());
             }
         }
