@@ -13,10 +13,10 @@ use nix::unistd::{Gid, Uid, User, geteuid, setfsgid, setfsuid, setgid, setgroups
 
 use crate::host::error::{LaunchError, step};
 use crate::host::permissions::Permissions;
-use crate::host::users::{groups_of, look_up, numeric_user};
+use crate::host::users::numeric_user;
 use crate::plan::LaunchPlan;
 
-/// The container's user and groups on the host, resolved before the root directory changes.
+/// The container's user and groups on the host.
 pub(super) struct Identity {
     user: Option<(User, Vec<Gid>)>,
     team_ids: Option<TeamIds>,
@@ -26,24 +26,19 @@ impl Identity {
     /// The launcher's own user.
     pub(super) const UNCHANGED: Identity = Identity { user: None, team_ids: None };
 
-    pub(crate) fn of(plan: &LaunchPlan) -> Result<Identity, LaunchError> {
-        let (user, mut groups) = match (&plan.account, &plan.user) {
+    pub(crate) fn of(plan: &LaunchPlan) -> Identity {
+        let (user, groups) = match (&plan.account, &plan.user) {
             (Some(account), _) if geteuid().is_root() => (
                 numeric_user(account.host_id(account.uid), account.host_id(account.gid)),
-                account.host_groups().into_iter().map(Gid::from_raw).collect(),
+                account.host_groups(),
             ),
-            (None, Some(name)) => {
-                let user = look_up(name)?;
-                if user.uid == geteuid() {
-                    return Ok(Identity::UNCHANGED);
-                }
-                let groups = groups_of(&user)?;
-                (user, groups)
+            (None, Some(user)) => {
+                (User { name: user.name.clone(), ..numeric_user(user.uid, user.gid) }, user.groups.clone())
             }
-            _ => return Ok(Identity::UNCHANGED),
+            _ => return Identity::UNCHANGED,
         };
-        groups.extend(plan.gids.iter().copied().map(Gid::from_raw));
-        Ok(Identity { user: Some((user, groups)), team_ids: plan.team_ids() })
+        let groups = groups.iter().chain(&plan.gids).copied().map(Gid::from_raw).collect();
+        Identity { user: Some((user, groups)), team_ids: plan.team_ids() }
     }
 
     /// Returns the host UID and GID that the launcher switches to, if any.

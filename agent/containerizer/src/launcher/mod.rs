@@ -81,7 +81,7 @@ fn launch(
     let input = Input::open(&plan).map_err(step("open the input"))?;
     plan.oom_score.into_iter().for_each(set_oom_score);
     plan.commands.iter().try_for_each(run_pre_exec_command)?;
-    let user = Identity::of(&plan)?;
+    let user = Identity::of(&plan);
     drop_inherited_state(&plan, &user)?;
     // This container also sees the parent container's files.
     plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);

@@ -359,12 +359,21 @@ pub(crate) enum MergeConflict {
     FileDescriptor,
 }
 
+/// A user of the host. The agent looks it up, because loading the name services into each launcher costs more than a short task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HostUser {
+    pub(crate) name: String,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) groups: Vec<u32>,
+}
+
 /// The launcher's input, read as JSON from stdin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchPlan {
-    /// The user to switch to; `None` for the agent's own.
-    pub(crate) user: Option<String>,
-    /// Overrides `user` in an image.
+    /// The user to switch to; `None` for the agent's own, and with an `account`.
+    pub(crate) user: Option<HostUser>,
+    /// The user in an image.
     pub(crate) account: Option<Account>,
     /// Whether the root filesystem is the image of this container or of an ancestor.
     pub(crate) is_in_image: bool,

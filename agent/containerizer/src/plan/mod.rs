@@ -22,7 +22,7 @@ pub use self::launch::{
     Access, Capabilities, FileId, IsolationFeature, LaunchPlan, Mount, Namespace, Overlay, Preparation,
     ProcessLimit, Program, Run,
 };
-pub(crate) use self::launch::{Cgroup, HostLibraries, Secret, SecretAccess, in_mount_order};
+pub(crate) use self::launch::{Cgroup, HostLibraries, HostUser, Secret, SecretAccess, in_mount_order};
 pub(crate) use self::network::{SlirpPlan, StackPlan};
 pub use self::record::LaunchRecord;
 pub(crate) use self::seccomp::{Filters, Profile};

@@ -34,7 +34,7 @@ impl Runtime for Docker {
     ) -> Result<Launch, SandboxError> {
         let shim = preparation.program.or_else(|| Program::of(&config.command));
         let run = Run::Program(shim.ok_or(SandboxError::NoProgram)?);
-        let mut plan = LaunchPlan { oom_score: None, ..plan(&self.settings, config, None, run) };
+        let mut plan = LaunchPlan { oom_score: None, ..plan(&self.settings, config, None, run)? };
         // A variable such as LD_PRELOAD would let the container take over the shim.
         for (name, _) in config.command.environment.iter().flat_map(variables) {
             plan.environment.remove(name);

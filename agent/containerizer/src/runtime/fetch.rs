@@ -127,7 +127,7 @@ fn start(
         capabilities,
         seccomp,
         no_new_privileges: true,
-        ..plan(settings, config, owner.as_ref(), Run::Fetch(request))
+        ..plan(settings, config, owner.as_ref(), Run::Fetch(request))?
     };
     if let Some(mounts) = own_root {
         // The launcher covers this directory with a tmpfs, in its own namespace. No source is below it.

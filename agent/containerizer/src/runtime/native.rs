@@ -90,7 +90,7 @@ impl Runtime for Native {
             commands: preparation.commands,
             slirp: preparation.slirp,
             leased: preparation.leased,
-            ..plan(settings, config, owner, run)
+            ..plan(settings, config, owner, run)?
         };
         if let Some(directory) = preparation.program_directory
             && let Some(path) = plan.environment.get_mut("PATH")

@@ -9,15 +9,16 @@ use mesos_api::process_options::ProcessOptions;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{Image, Resource, TtyInfo};
 use mesos_supervisor::{Capture, Deadlines, Files, Refusal, Spec, Title};
-use nix::unistd::User;
+use nix::unistd::{Gid, User};
 use rustix::fs::{Mode, fchmod};
 
 use super::features::refuse_unenforced;
 use super::settings::ContainerizerSettings;
 use super::supervision::Events;
 use crate::host::terminal::{self, Terminal};
+use crate::host::users::groups_of;
 use crate::plan::{
-    Cgroup, ContainerConfig, IsolatorError, Isolators, LaunchPlan, LaunchRecord, Preparation, Run,
+    Cgroup, ContainerConfig, HostUser, IsolatorError, Isolators, LaunchPlan, LaunchRecord, Preparation, Run,
 };
 use crate::sandbox::rotation::limits_of;
 use crate::sandbox::storage::StorageError;
@@ -170,10 +171,9 @@ pub(super) fn plan(
     config: &ContainerConfig,
     owner: Option<&User>,
     run: Run,
-) -> LaunchPlan {
-    LaunchPlan {
-        // `None` if the launcher already runs as that user.
-        user: owner.map(|owner| owner.name.clone()),
+) -> Result<LaunchPlan, SandboxError> {
+    Ok(LaunchPlan {
+        user: owner.filter(|_| config.account.is_none()).map(host_user).transpose()?,
         account: config.account.clone(),
         is_in_image: false,
         is_rootless: false,
@@ -205,7 +205,12 @@ pub(super) fn plan(
         input: config.stdio.as_ref().map(|stdio| stdio.input.clone()),
         is_read_only: false,
         sysctls: Default::default(),
-    }
+    })
+}
+
+fn host_user(user: &User) -> Result<HostUser, SandboxError> {
+    let groups = groups_of(user)?.into_iter().map(Gid::as_raw).collect();
+    Ok(HostUser { name: user.name.clone(), uid: user.uid.as_raw(), gid: user.gid.as_raw(), groups })
 }
 
 pub(super) fn title(verb: &str, config: &ContainerConfig) -> Title {
