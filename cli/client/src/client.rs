@@ -112,7 +112,7 @@ pub struct Client(mesos_client::Client);
 impl Client {
     /// Returns whether agents are reached only through the leader's relay, as in a cluster from `mesos init`.
     pub(crate) fn needs_relay(&self) -> bool {
-        http::tls().is_some() && self.get("/authority").is_ok()
+        http::is_known_as_managed() || http::tls().is_some() && self.get("/authority").is_ok()
     }
 
     pub fn of(masters: &Masters) -> anyhow::Result<Client> {
@@ -137,8 +137,7 @@ impl Client {
         path: &str,
         body: &impl serde::Serialize,
     ) -> anyhow::Result<String> {
-        let response = self.0.send_to_leader(method, path, &serde_json::to_string(body)?);
-        response.and_then(Response::into_ok_body).map_err(classify)
+        self.send_to_leader(method, path, &serde_json::to_string(body)?)?.into_ok_body().map_err(classify)
     }
 
     /// Returns a client that does not wait for an election, for commands that retry on their own.
@@ -192,6 +191,16 @@ impl Client {
     /// Returns the address of the leading master.
     pub fn leader(&self) -> anyhow::Result<HostPort> {
         self.0.leader().map_err(classify)
+    }
+
+    /// See [`mesos_client::Client::likely_leader`].
+    pub(crate) fn likely_leader(&self) -> anyhow::Result<HostPort> {
+        self.0.likely_leader().map_err(classify)
+    }
+
+    /// See [`mesos_client::Client::send_to_leader`].
+    pub(crate) fn send_to_leader(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
+        self.0.send_to_leader(method, path, body).map_err(classify)
     }
 
     /// Sends a mutating operator API call to the leader.

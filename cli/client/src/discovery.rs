@@ -12,10 +12,10 @@ use mesos_client::{Client, HttpClient};
 use mesos_detector::Masters;
 use mesos_driver::contexts::KnownMasters;
 pub(crate) use mesos_driver::contexts::known_masters;
+use serde::Deserialize;
 
 use crate::output_file;
-use crate::trust::anonymous_tls;
-use crate::trust::{Membership, current_authority};
+use crate::trust::{anonymous_tls, current_authority};
 
 /// The longest time by which a refresh delays a command.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     let known @ Masters::Listed(_) = known_masters(dir, seeds) else { return };
     // The command itself reports an unreachable cluster.
-    let Some((members, authority)) = fetch(&known, http).filter(|(it, _)| !it.is_empty()) else { return };
+    let fetched = fetch(&known, pinned(dir), http);
+    let Some((members, authority)) = fetched.filter(|(members, _)| !members.is_empty()) else { return };
     authority.iter().for_each(|it| pin(dir, it));
     let cache = KnownMasters { seeds: seeds.to_string(), members };
     if KnownMasters::read(dir).as_ref() != Some(&cache)
@@ -38,12 +39,15 @@ pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     }
 }
 
-/// Replaces the CA in `dir` by its successor. From then on, the thief of the old CA cannot pose as a master. A bundle is the user's
-/// own choice, and stays.
+/// Returns the CA in `dir`, or `None` for a bundle, which is the user's own choice and stays.
+fn pinned(dir: &Path) -> Option<Anchor> {
+    Anchor::parse(std::fs::read_to_string(dir.join("authority.crt")).ok()?).ok()
+}
+
+/// Replaces the CA in `dir` by its successor. From then on, the thief of the old CA cannot pose as a master.
 fn pin(dir: &Path, current: &Anchor) {
     let file = dir.join("authority.crt");
-    let pinned = std::fs::read_to_string(&file).ok().and_then(|pem| Anchor::parse(pem).ok());
-    if pinned.is_none_or(|it| it.fingerprint() == current.fingerprint()) {
+    if pinned(dir).is_none_or(|it| it.fingerprint() == current.fingerprint()) {
         return;
     }
     match output_file::write_durably(&file, 0o644, current.pem()) {
@@ -86,13 +90,29 @@ fn ask_for_authority(dir: &Path, masters: &Masters) -> Option<mpsc::Receiver<Opt
     Some(responses)
 }
 
-/// Returns the members of the Raft group, and the leader's CA.
-fn fetch(known: &Masters, http: HttpClient) -> Option<(Vec<String>, Option<Anchor>)> {
+/// The leader's response to `/leader`.
+#[derive(Deserialize)]
+struct LeaderView {
+    /// The members of the Raft group.
+    masters: Vec<String>,
+    /// The fingerprint of its CA.
+    authority: Option<String>,
+}
+
+/// Returns the members of the Raft group, and the leader's CA unless that is `pinned`. Every command begins with this
+/// request, so it is only one, and it finds the leader for the command too.
+fn fetch(known: &Masters, pinned: Option<Anchor>, http: HttpClient) -> Option<(Vec<String>, Option<Anchor>)> {
     let client = Client::new(known, http.clone()).ok()?.with_election_timeout(Duration::ZERO);
     let (sender, response) = mpsc::channel();
     let fetch = move || {
-        let Membership { masters } = client.get_json("/master/leader").ok()?;
-        sender.send((masters, client.leader().ok().and_then(|it| current_authority(&http, &it)))).ok()
+        let (_, body) = client.get_from_leader("/master/leader?redirect").ok()?;
+        let LeaderView { masters, authority } = serde_json::from_str(&body).ok()?;
+        if authority.is_some() {
+            crate::http::mark_managed();
+        }
+        let has_changed = pinned.is_some_and(|pinned| authority.as_deref() != Some(pinned.fingerprint()));
+        let successor = if has_changed { current_authority(&http, &client.leader().ok()?) } else { None };
+        sender.send((masters, successor)).ok()
     };
     std::thread::Builder::new().spawn(fetch).ok()?;
     response.recv_timeout(TIMEOUT).ok()

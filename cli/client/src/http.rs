@@ -1,5 +1,6 @@
 //! The process-wide credentials and TLS configuration, which flags and contexts set once.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, OnceLock};
 
 use libprocess::Tls;
@@ -24,6 +25,17 @@ static CREDENTIALS: OnceLock<Option<Credentials>> = OnceLock::new();
 
 /// Set if this process uses TLS.
 static TLS: OnceLock<(Tls, HttpClient)> = OnceLock::new();
+
+/// Set once the cluster is known to come from `mesos init`.
+static IS_MANAGED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn mark_managed() {
+    IS_MANAGED.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn is_known_as_managed() -> bool {
+    IS_MANAGED.load(Ordering::Relaxed)
+}
 
 /// Enables TLS for all subsequent requests.
 pub(crate) fn use_tls(tls: Tls) -> Result<(), TlsError> {

@@ -8,8 +8,15 @@ use crate::error::CommandError;
 
 /// The usual pause between two requests.
 pub const INTERVAL: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// How long a command outlasts a stall, a restart or a failover of a daemon.
 pub(crate) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Returns the pause before the next request of a wait that has lasted `elapsed`. It grows to `interval`, so the end of a
+/// short wait is not noticed much later than it happens.
+pub(crate) fn pause(elapsed: Duration, interval: Duration) -> Duration {
+    (elapsed / 5).max(PAUSE_MIN).min(interval)
+}
 
 /// Repeats `attempt` until its result `is_final`, or `timeout` has passed. Returns the last result.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
@@ -25,7 +32,7 @@ pub fn poll<T>(
         if start.elapsed() >= timeout || is_final(&result) {
             return result;
         }
-        std::thread::sleep(interval);
+        std::thread::sleep(pause(start.elapsed(), interval));
     }
 }
 

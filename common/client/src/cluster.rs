@@ -21,7 +21,7 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A cheap endpoint that only the leader serves.
 const LEADER_PROBE_PATH: &str = "/maintenance/status";
 
-/// A client of a cluster's masters. Each request looks for the leader again. See the [crate] documentation for an example.
+/// A client of a cluster's masters. A request looks for the leader again, unless that has answered a moment ago. See the [crate] documentation for an example.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: HttpClient,
@@ -73,7 +73,46 @@ impl Client {
     /// # Errors
     /// The errors of [`get`](Self::get).
     pub fn leader(&self) -> Result<HostPort, Error> {
-        self.get_from(LEADER_PROBE_PATH).map(|(leader, _)| leader)
+        self.get_from_leader(LEADER_PROBE_PATH).map(|(leader, _)| leader)
+    }
+
+    /// Like [`leader`](Self::leader), but asks nobody if the leader has answered a moment ago.
+    ///
+    /// # Errors
+    /// The errors of [`get`](Self::get).
+    pub fn likely_leader(&self) -> Result<HostPort, Error> {
+        self.recent_leader().map_or_else(|| self.leader(), Ok)
+    }
+
+    /// Returns the leader, and the body of its response to `GET path`. Standbys must redirect that path.
+    ///
+    /// # Errors
+    /// The errors of [`get`](Self::get).
+    pub fn get_from_leader(&self, path: &str) -> Result<(HostPort, String), Error> {
+        self.retry_during_election(|| self.probe(path))
+    }
+
+    fn probe(&self, path: &str) -> Result<(HostPort, String), Error> {
+        let (leader, body) = self.get_once(path)?;
+        self.http.pool.set_leader(&leader);
+        Ok((leader, body))
+    }
+
+    /// The clients of other masters may share the connections.
+    fn recent_leader(&self) -> Option<HostPort> {
+        self.http.pool.recent_leader().filter(|leader| self.masters.contains(leader))
+    }
+
+    /// Calls `send` with the recent leader. If there is none, or it no longer leads, calls it with the master that answers
+    /// `GET probe`.
+    fn with_leader<T>(&self, probe: &str, send: impl Fn(&HostPort) -> Result<T, Error>) -> Result<T, Error> {
+        if let Some(leader) = self.recent_leader() {
+            match send(&leader) {
+                Err(Error::NoLeader(_) | Error::Connect { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+        send(&self.probe(probe)?.0)
     }
 
     /// The body of the leader's response to `GET path`.
@@ -98,7 +137,12 @@ impl Client {
     /// # Errors
     /// The errors of [`get`](Self::get) and [`HttpClient::open`].
     pub fn open(&self, path: &str) -> Result<Body, Error> {
-        self.http.open(&self.leader()?, path)
+        match self.http.open(&self.likely_leader()?, path) {
+            Err(Error::Api { status: 307, .. } | Error::Api { code: ErrorCode::NoLeader, .. }) => {
+                self.http.open(&self.leader()?, path)
+            }
+            opened => opened,
+        }
     }
 
     /// Subscribes to one of the master's `/views/…` lists (see [`mesos_api::views`]). `path` must have a query, to which `&follow` is appended.
@@ -125,10 +169,8 @@ impl Client {
     ///
     /// Fails if no leader responds. An error status is not a failure.
     pub fn send_to_leader(&self, method: &str, path: &str, body: &str) -> Result<Response, Error> {
-        self.retry_during_election(|| {
-            let (leader, _) = self.get_once(LEADER_PROBE_PATH)?;
-            from_leader(&leader, self.http.send(&leader, method, path, body)?)
-        })
+        let send = |leader: &HostPort| from_leader(leader, self.http.send(leader, method, path, body)?);
+        self.retry_during_election(|| self.with_leader(LEADER_PROBE_PATH, send))
     }
 
     /// Posts `body` to the leader's `/login`, and returns the response body. Needs no credential to find the leader.
@@ -161,8 +203,7 @@ impl Client {
                 response => return body_of(only, response?),
             }
         }
-        let (leader, _) = self.get_once(probe)?;
-        body_of(&leader, send(&self.http, &leader)?)
+        self.with_leader(probe, |leader| body_of(leader, send(&self.http, leader)?))
     }
 
     pub(crate) fn with_authorization(self, value: String) -> Client {
@@ -212,7 +253,9 @@ impl Client {
     /// machine that is off or frozen costs [`HEDGE_DELAY`] instead of a timeout; see hedged requests in Dean and Barroso,
     /// "The Tail at Scale" (2013).
     fn hedged_responses(&self, path: &str) -> impl Iterator<Item = (usize, Result<Response, Error>)> {
-        let (n, first) = (self.masters.len(), self.preferred.load(Ordering::Relaxed));
+        let (n, leader) = (self.masters.len(), self.recent_leader());
+        let of_leader = self.masters.iter().position(|master| Some(master) == leader.as_ref());
+        let first = of_leader.unwrap_or_else(|| self.preferred.load(Ordering::Relaxed));
         let (sender, responses) = mpsc::channel();
         let mut unasked = (first..n).chain(0..first);
         let next = move || {
@@ -345,12 +388,9 @@ mod tests {
     }
 
     fn client(masters: Vec<HostPort>) -> Client {
-        Client {
-            http: HttpClient::new(),
-            masters,
-            election_timeout: 12 * ELECTION_TIMEOUT,
-            preferred: Arc::default(),
-        }
+        let mut http = HttpClient::new();
+        http.pool = Arc::new(crate::pool::Pool::new(Duration::MAX, Duration::MAX));
+        Client { http, masters, election_timeout: 12 * ELECTION_TIMEOUT, preferred: Arc::default() }
     }
 
     const OK: &str = "200 OK\r\n\r\n7";
@@ -385,6 +425,46 @@ mod tests {
         assert_eq!(retried.call_json("null").unwrap(), Reply::Response("7".to_owned()));
         let failed = client(vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])]);
         assert_eq!(failed.call_json("null").unwrap_err().to_string(), "lost");
+    }
+
+    /// Starts a fake master that accepts only one connection. Returns the request lines that `answers` have answered.
+    fn master_of_one_connection(answers: &'static [&str]) -> (HostPort, mpsc::Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, (sender, requests)) = (listener.local_addr().unwrap(), mpsc::channel());
+        std::thread::spawn(move || {
+            let mut client = listener.accept().unwrap().0;
+            drop(listener);
+            for answer in answers {
+                let mut request = [0; 4096];
+                let length = client.read(&mut request).unwrap();
+                sender.send(request[..length].lines().next().unwrap().unwrap()).unwrap();
+                client.write_all(format!("HTTP/1.1 {answer}").as_bytes()).unwrap();
+            }
+        });
+        (address.into(), requests)
+    }
+
+    const KEPT_OK: &str = "200 OK\r\nContent-Length: 1\r\n\r\n7";
+    const KEPT_NONE: &str = "503 Service Unavailable\r\nContent-Length: 17\r\n\r\nNo leader elected";
+
+    #[test]
+    fn changes_follow_the_probe_on_its_connection_until_the_leader_turns_one_away() {
+        let (master, requests) =
+            master_of_one_connection(&[KEPT_OK, KEPT_OK, KEPT_OK, KEPT_NONE, KEPT_OK, KEPT_OK]);
+        let client = client(vec![master]);
+        for path in ["/a", "/b", "/c"] {
+            assert_eq!(client.send_to_leader("POST", path, "").unwrap().body, "7");
+        }
+        let paths = Vec::from_iter(requests.iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()));
+        assert_eq!(paths, [LEADER_PROBE_PATH, "/a", "/b", "/c", LEADER_PROBE_PATH, "/c"]);
+    }
+
+    #[test]
+    fn a_change_whose_reused_connection_breaks_is_not_repeated() {
+        let (master, requests) = master_of_one_connection(&[KEPT_OK, "no status"]);
+        let error = client(vec![master]).send_to_leader("POST", "/a", "").unwrap_err();
+        assert!(matches!(error, Error::NotHttp { .. } | Error::NoResponse { .. }), "{error:?}");
+        assert_eq!(requests.iter().count(), 2);
     }
 
     #[test]

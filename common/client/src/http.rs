@@ -12,7 +12,8 @@ use mesos_api::error::ErrorCode;
 use mesos_detector::HostPort;
 use rustls::ClientConfig;
 use ureq::config::{AutoHeaderValue, Config};
-use ureq::http::{HeaderMap, Request, Uri};
+use ureq::http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use ureq::http::{HeaderMap, Request, Uri, Version};
 use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
@@ -20,6 +21,7 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, BodyReader};
 
 use crate::Error;
+use crate::pool::{Delivery, Pool};
 use crate::socket::{Socket, lock};
 
 /// Timeout for connecting, and for each read and write.
@@ -27,10 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Read timeout for updates and large documents. Masters respond only once the update is applied or the
 /// document is complete.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long after a response its connection is reused. A firewall may silently drop a connection that is idle for long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_IDLE: usize = 8;
-const JSON: (&str, &str) = ("Content-Type", "application/json");
+const JSON: &str = "application/json";
 /// Asks the services scheduler for the fields that Marathon lacks.
 const EXTENSIONS: (&str, &str) = ("Mesos-Extensions", "1");
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
@@ -43,8 +42,8 @@ pub struct HttpClient {
     tls: Option<Arc<ClientConfig>>,
     verifies_server: bool,
     pub(crate) authorization: Option<String>,
-    /// Connections of earlier `GET` requests, and when they became idle. Clones share them.
-    idle: Arc<Mutex<Vec<(Connection, Instant)>>>,
+    /// Clones share it.
+    pub(crate) pool: Arc<Pool>,
 }
 
 /// Omits the credentials.
@@ -66,7 +65,7 @@ impl HttpClient {
     /// If a certificate or key file is unusable.
     pub fn with_tls(self, tls: &Tls) -> Result<HttpClient, TlsError> {
         let verifies_server = tls.verify || tls.require_client_certificate;
-        Ok(HttpClient { tls: Some(tls.http_client()?), verifies_server, idle: Arc::default(), ..self })
+        Ok(HttpClient { tls: Some(tls.http_client()?), verifies_server, pool: Arc::default(), ..self })
     }
 
     /// Sends this `Authorization` header value, such as `Bearer …`, with every request.
@@ -110,30 +109,25 @@ impl HttpClient {
         Ok(Connection { agent, socket, address: to.clone(), authorization: self.authorization.clone() })
     }
 
-    /// Sends a JSON `body`, which may be empty. Only `GET` reuses connections. Returns the response whatever its status. The read
-    /// timeout is 5 s for `GET` and 60 s for other methods.
+    /// Sends a JSON `body`, which may be empty. Returns the response whatever its status. Only `GET` is ever repeated. The
+    /// read timeout is 5 s for `GET` and 60 s for other methods.
     ///
     /// # Errors
     /// [`Error::Connect`], and the errors of [`Connection::request`].
     pub fn send(&self, to: &HostPort, method: &str, path: &str, body: &str) -> Result<Response, Error> {
         if method == "GET" {
-            return self.get(to, path, body);
+            return Ok(self.send_repeatable(to, method, path, JSON, body.as_bytes())?.into_lossy_text());
         }
-        let mut connection = self.connect(to, TIMEOUT)?;
+        let connection = match self.take_idle(to, Delivery::AtMostOnce) {
+            Some(connection) => connection,
+            None => self.connect(to, TIMEOUT)?,
+        };
         let timeouts = connection.socket.set_timeouts(Some(CHANGE_TIMEOUT), Some(TIMEOUT));
         timeouts.map_err(|error| Error::from_io(to, error))?;
-        connection
-            .request(method, path, &[JSON, EXTENSIONS, ("Connection", "close")], body.as_bytes())?
-            .into_text()
+        Ok(self.exchange(connection, method, path, JSON, body.as_bytes())?.into_lossy_text())
     }
 
-    fn get(&self, to: &HostPort, path: &str, body: &str) -> Result<Response, Error> {
-        Ok(self.send_repeatable(to, "GET", path, JSON.1, body.as_bytes())?.into_lossy_text())
-    }
-
-    /// Sends a request that may arrive twice, and so can use an idle connection. Repeats it on a new connection if the
-    /// server has closed that one (RFC 9112, section 9.3.1).
-    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    /// Sends a request that may arrive twice.
     pub(crate) fn send_repeatable(
         &self,
         to: &HostPort,
@@ -142,34 +136,55 @@ impl HttpClient {
         media_type: &str,
         body: &[u8],
     ) -> Result<Response<Vec<u8>>, Error> {
-        let send = |mut connection: Connection| {
-            let read_timeout = if method == "GET" { TIMEOUT } else { CHANGE_TIMEOUT };
-            connection
-                .socket
-                .set_timeouts(Some(read_timeout), Some(read_timeout))
-                .map_err(|error| Error::from_io(to, error))?;
-            let response = connection.request(method, path, &[(JSON.0, media_type), EXTENSIONS], body)?;
-            let response = response.into_bytes_of_at_most(MAX_RESPONSE_BYTES)?;
-            let mut idle = lock(&self.idle);
-            if idle.len() < MAX_IDLE {
-                idle.push((connection, Instant::now()));
-            }
-            Ok(response)
-        };
-        let start = Instant::now();
-        match self.take_idle(to).map(send) {
-            // A server that is not responding gets no second timeout.
-            Some(response) if response.is_ok() || start.elapsed() > TIMEOUT / 2 => response,
-            _ => send(self.connect(to, TIMEOUT)?),
-        }
+        let timeout = if method == "GET" { TIMEOUT } else { CHANGE_TIMEOUT };
+        self.on_any_connection(to, timeout, |connection| {
+            self.exchange(connection, method, path, media_type, body)
+        })
     }
 
-    fn take_idle(&self, to: &HostPort) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
-        idle.retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
-        let index =
-            idle.iter().rposition(|(it, _)| it.address == *to && it.authorization == self.authorization)?;
-        Some(idle.remove(index).0)
+    /// Calls `send` with an idle connection, and again with a new one if the server has closed that.
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    fn on_any_connection<T>(
+        &self,
+        to: &HostPort,
+        timeout: Duration,
+        send: impl Fn(Connection) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let start = Instant::now();
+        if let Some(connection) = self.take_idle(to, Delivery::Repeatable) {
+            let timeouts = connection.socket.set_timeouts(Some(timeout), Some(timeout));
+            timeouts.map_err(|error| Error::from_io(to, error))?;
+            let response = send(connection);
+            // A server that is not responding gets no second timeout.
+            if response.is_ok() || start.elapsed() > TIMEOUT / 2 {
+                return response;
+            }
+        }
+        send(self.connect(to, timeout)?)
+    }
+
+    /// Sends a request, reads the whole response, and keeps the connection if it stays open.
+    fn exchange(
+        &self,
+        mut connection: Connection,
+        method: &str,
+        path: &str,
+        media_type: &str,
+        body: &[u8],
+    ) -> Result<Response<Vec<u8>>, Error> {
+        let response = connection.request(method, path, &[("Content-Type", media_type), EXTENSIONS], body)?;
+        let response = response.into_bytes_of_at_most(MAX_RESPONSE_BYTES)?;
+        if matches!(response.status, 307 | 503) {
+            self.pool.forget_leader(&connection.address);
+        }
+        if response.stays_open {
+            self.pool.keep(connection);
+        }
+        Ok(response)
+    }
+
+    fn take_idle(&self, to: &HostPort, delivery: Delivery) -> Option<Connection> {
+        self.pool.take(to, self.authorization.as_deref(), delivery)
     }
 
     /// Sends `GET path` and streams a body of any length. The head must arrive within 60 s; the body has no timeout.
@@ -177,8 +192,9 @@ impl HttpClient {
     /// # Errors
     /// [`Error::Api`] unless the status is 200, and the errors of [`send`](Self::send).
     pub fn open(&self, to: &HostPort, path: &str) -> Result<Body, Error> {
-        let response =
-            self.connect(to, CHANGE_TIMEOUT)?.request("GET", path, &[("Connection", "close")], b"")?;
+        let response = self.on_any_connection(to, CHANGE_TIMEOUT, |mut connection| {
+            connection.request("GET", path, &[("Connection", "close")], b"")
+        })?;
         if response.status != 200 {
             return Err(response.read_bytes(MAX_HEAD_BYTES)?.into_lossy_text().into_error());
         }
@@ -192,9 +208,9 @@ impl HttpClient {
 #[derive(Debug)]
 pub struct Connection {
     agent: Agent,
-    socket: Socket,
-    address: HostPort,
-    authorization: Option<String>,
+    pub(crate) socket: Socket,
+    pub(crate) address: HostPort,
+    pub(crate) authorization: Option<String>,
 }
 
 impl Connection {
@@ -232,7 +248,12 @@ impl Connection {
             Err(_) => return Err(Error::NotHttp { address }),
         };
         let body = Body { reader: BufReader::new(body.into_reader()), socket: self.socket.clone(), address };
-        Ok(Response { status: head.status.as_u16(), headers: head.headers, body })
+        let has_framing =
+            [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
+        let closes =
+            head.headers.get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
+        let stays_open = has_framing && head.version == Version::HTTP_11 && !closes;
+        Ok(Response { status: head.status.as_u16(), headers: head.headers, stays_open, body })
     }
 }
 
@@ -242,6 +263,8 @@ pub struct Response<B = String> {
     /// The status code.
     pub status: u16,
     pub(crate) headers: HeaderMap,
+    /// Whether another request may follow on the connection. See RFC 9112, section 9.3.
+    pub(crate) stays_open: bool,
     /// The body, without transfer encoding.
     pub body: B,
 }
@@ -280,20 +303,25 @@ impl Response<Body> {
         let mut bytes = Vec::new();
         let read = self.body.by_ref().take(max_bytes).read_to_end(&mut bytes);
         read.map_err(|error| Error::from_io(&self.body.address, error))?;
-        Ok(Response { status: self.status, headers: self.headers, body: bytes })
+        Ok(Response { status: self.status, headers: self.headers, stays_open: self.stays_open, body: bytes })
     }
 }
 
 impl Response<Vec<u8>> {
     pub(crate) fn into_lossy_text(self) -> Response {
         let body = String::from_utf8_lossy(&self.body).into_owned();
-        Response { status: self.status, headers: self.headers, body }
+        Response { status: self.status, headers: self.headers, stays_open: self.stays_open, body }
     }
 }
 
 impl Response {
     pub(crate) fn into_bytes(self) -> Response<Vec<u8>> {
-        Response { status: self.status, headers: self.headers, body: self.body.into_bytes() }
+        Response {
+            status: self.status,
+            headers: self.headers,
+            stays_open: self.stays_open,
+            body: self.body.into_bytes(),
+        }
     }
 
     /// The error code from the `Mesos-Error-Code` header, or else from the status. `Unknown` for a success.

@@ -29,6 +29,7 @@ mod cluster;
 mod error;
 mod http;
 mod operator;
+mod pool;
 pub mod queue;
 mod socket;
 mod url;

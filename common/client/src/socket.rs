@@ -50,6 +50,13 @@ impl Socket {
         self.tcp().set_write_timeout(write)
     }
 
+    /// Returns whether the peer has neither closed the connection nor sent anything that is still unread.
+    pub(crate) fn is_quiet(&self) -> bool {
+        let peeked = self.tcp().set_nonblocking(true).and_then(|()| self.tcp().peek(&mut [0]));
+        let is_blocking_again = self.tcp().set_nonblocking(false).is_ok();
+        is_blocking_again && peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    }
+
     /// For socket options and shutdown(2) only.
     pub(crate) fn tcp(&self) -> &TcpStream {
         &self.0.tcp

@@ -90,8 +90,12 @@ fn handshake_error(to: &HostPort, error: tungstenite::Error, socket: Socket) -> 
     match error {
         tungstenite::Error::Http(response) => {
             let (head, body) = response.into_parts();
-            let mut response =
-                Response { status: head.status.as_u16(), headers: head.headers, body: String::new() };
+            let mut response = Response {
+                status: head.status.as_u16(),
+                headers: head.headers,
+                stays_open: false,
+                body: String::new(),
+            };
             // tungstenite returns only the part of the body that arrived with the head.
             let mut body = body.unwrap_or_default();
             let length =

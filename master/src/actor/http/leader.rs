@@ -59,8 +59,13 @@ impl Master {
         self.catch_up_and_find_leader(ctx).map_or_else(no_leader, |leader| redirect(&authority(leader)))
     }
 
-    /// `/leader`: the leader, the Raft term, and all masters.
+    /// `/leader`: the leader, the Raft term, all masters, and the fingerprint of the CA. With `?redirect`, only the leader answers.
     pub(crate) fn leader(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
+        if request.query.contains_key("redirect")
+            && let Some(response) = self.redirect_if_not_leader(&request, ctx)
+        {
+            return response;
+        }
         let Some(leader) = self.catch_up_and_find_leader(ctx).cloned() else { return no_leader() };
         let mut out = Vec::new();
         let mut object = Object::new(&mut out);
@@ -72,6 +77,9 @@ impl Master {
             if let Some(lineage) = leadership.lineage {
                 object.serialize("lineage", &lineage.to_string());
             }
+        }
+        if let Some(keyring) = self.setup.security.managed.as_ref().and_then(|managed| managed.keyring()) {
+            object.field("authority", keyring.get().authority.anchor().fingerprint());
         }
         if self.cluster.is_restore_pending() {
             object.serialize("restore_pending", &true);

@@ -6,6 +6,7 @@ use anyhow::Context;
 use mesos_api::error::ErrorCode;
 use mesos_api::names::{Kind, Object};
 use mesos_api::views::Page;
+use mesos_client::{Error, NoLeader};
 use mesos_services_api::responses::{ServiceDetail, ServiceRow};
 use mesos_services_api::spec::{Invalid, parse_persistence_id};
 use mesos_services_api::stacks::{Apply, Plan, StackSpecs, StackStatus, VolumeState};
@@ -112,11 +113,9 @@ impl Services {
     }
 
     fn send_once(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        let (at, path) = (self.client.leader()?, format!("/services{path}"));
+        let (at, path) = (self.client.first(), format!("/services{path}"));
         let body = body.map(Value::to_string).unwrap_or_default();
-        let response = http::send(&at, method, &path, &body).map_err(|error| {
-            error.downcast().unwrap_or_else(|error| CommandError::SchedulerUnreachable(format!("{error:#}")))
-        })?;
+        let response = self.client.send_to_leader(method, &path, &body).map_err(classify_failure)?;
         let response = known(response)?;
         let reply = serde_json::from_str::<Value>(&response.body).ok();
         let why = match &reply {
@@ -146,6 +145,15 @@ impl Services {
 
     pub(crate) fn detail(&self, id: &str) -> anyhow::Result<ServiceDetail> {
         self.ask("GET", &stack_path("services", id, None))
+    }
+}
+
+/// Says of a request without a response whether it may have reached the scheduler.
+fn classify_failure(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(Error::NoLeader(NoLeader::Recovering(_))) => CommandError::Starting(format!("{error:#}")).into(),
+        Some(Error::NoLeader(_)) | None => error,
+        Some(_) => CommandError::SchedulerUnreachable(format!("{error:#}")).into(),
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
             let why = format!("timed out after {after}; the scheduler continues:\n{state}{back}");
             bail!(CommandError::TimedOut(why));
         }
-        std::thread::sleep(crate::poll::INTERVAL);
+        std::thread::sleep(crate::poll::pause(begin.elapsed(), crate::poll::INTERVAL));
     }
     drop(shown);
     crate::output::record("stacks", &ended);
