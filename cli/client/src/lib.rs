@@ -33,6 +33,7 @@ pub mod logging;
 mod names;
 pub mod output;
 pub mod output_file;
+mod parallel;
 pub mod poll;
 mod problems;
 pub mod progress;

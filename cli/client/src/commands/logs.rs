@@ -22,6 +22,7 @@ use crate::error::CommandError;
 use crate::lists::{AGENTS, find, text};
 use crate::names;
 use crate::output::outln;
+use crate::parallel;
 use crate::poll::{INTERVAL, retry_during_outage};
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge, timestamp};
 use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, ended, ended_since, is_workload, tasks};
@@ -167,11 +168,12 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 services => task_names::task_filter(&client, services)?,
             };
             // Each service that has stopped has a last instance.
-            let each = match filter.strip_prefix("service:").filter(|_| !objects.is_empty()) {
+            let mut each = match filter.strip_prefix("service:").filter(|_| !objects.is_empty()) {
                 Some(ids) => ids.split(',').map(|id| format!("service:{id}")).collect(),
                 None => vec![filter.clone()],
             };
-            let found = each.iter().map(|it| tasks(&client, it)).collect::<anyhow::Result<Vec<_>>>()?;
+            let found = parallel::map(&mut each, |filter| tasks(&client, filter));
+            let found = found.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
             Ok((objects.into_iter().next(), found.concat(), filter))
         };
         match if has_waited { retry_during_outage(look) } else { look() }? {
@@ -237,19 +239,23 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         // Prefix lines with task names once there is more than one task.
         let has_labels = known.len() > 1;
         let mut is_quiet = true;
-        for it in &mut all {
-            if flags.follow && !it.ended && !it.is_earlier {
-                // Check the state before reading, so that output written before termination is never missed.
-                if let Some(now) = retry_during_outage(|| it.task.now(&client))? {
-                    it.ended = now.has_ended();
-                    it.task = now;
-                }
-            }
-            let read = match it.ended {
+        if flags.follow {
+            // Check the states before reading, so that output written before termination is never missed.
+            retry_during_outage(|| {
+                parallel::map(&mut all, |task| task.refresh(&client))
+                    .into_iter()
+                    .collect::<anyhow::Result<()>>()
+            })?;
+        }
+        // With several tasks, a read prints nothing: its lines wait for `merge`.
+        let reads = parallel::map(&mut all, |task| {
+            if task.ended {
                 // No later round would repeat this read.
-                true => retry_during_outage(|| it.read(&client, &files, has_labels, &flags)),
-                false => it.read(&client, &files, has_labels, &flags),
-            };
+                return retry_during_outage(|| task.read(&client, &files, has_labels, &flags));
+            }
+            task.read(&client, &files, has_labels, &flags)
+        });
+        for (it, read) in all.iter_mut().zip(reads) {
             let is_denied = read
                 .as_ref()
                 .is_err_and(|error| matches!(error.downcast_ref(), Some(CommandError::NotAllowed(_))));
@@ -441,6 +447,18 @@ impl FollowedTask {
             is_last: false,
             denied_since: None,
         }
+    }
+
+    /// Fetches the state of a task that may still end.
+    fn refresh(&mut self, client: &Client) -> anyhow::Result<()> {
+        if !self.ended
+            && !self.is_earlier
+            && let Some(now) = self.task.now(client)?
+        {
+            self.ended = now.has_ended();
+            self.task = now;
+        }
+        Ok(())
     }
 
     /// Prints the task's new output. Returns false if there is none.

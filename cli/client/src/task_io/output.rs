@@ -14,6 +14,8 @@ use crate::terminal::TaskOutput;
 
 /// How many bytes at the end of a file [`read_tail`] returns, and how many `--tail` searches at a time.
 pub(crate) const TAIL_BYTES: u64 = 1 << 20;
+/// How many bytes `--tail` searches first. They come in one response, and mostly have all the lines.
+const FIRST_TAIL_BYTES: u64 = 32 << 10;
 
 /// The most reads of one task in a row, so that a busy task does not starve the others.
 const READS_MAX: usize = 64;
@@ -103,6 +105,8 @@ pub struct Output {
     held: VecDeque<Piece>,
     /// Whether the latest read has reached the end of all files.
     is_caught_up: bool,
+    /// Whether the agent had lost output at the time at which this output ends, if that is known.
+    listed_loss: Option<bool>,
 }
 
 /// Prints the held lines by time, until one task has to be read again, because its next line may be the oldest.
@@ -128,6 +132,7 @@ impl Output {
             is_merged: false,
             held: VecDeque::new(),
             is_caught_up: false,
+            listed_loss: None,
         }
     }
 
@@ -151,20 +156,25 @@ impl Output {
         if !self.held.is_empty() {
             return Ok(true);
         }
-        // One listing saves four requests for each stream that is still empty.
-        let is_first =
-            matches!(begin, StartAt::Start) && self.streams.iter().all(|it| it.begins && it.reports_gaps);
+        // One listing saves the requests with which each stream would look for its rotations and its size.
+        let is_first = self.streams.iter().all(|stream| stream.begins);
         let listing = if is_first { self.sandbox.list("")? } else { None };
+        if let Some(files) = &listing
+            && self.streams.iter().all(|stream| matches!(stream.end, End::Now))
+        {
+            self.listed_loss = Some(files.iter().any(|file| file.name() == mesos_log_format::LOSS_FILE));
+        }
         // The streams that may have more output.
         let mut open = Vec::new();
         for stream in &mut self.streams {
-            let has_output = |file: &File| file.size > 0 && file.path.contains(stream.name);
-            let is_empty = listing.as_ref().is_some_and(|files| !files.iter().any(has_output));
-            if stream.begins && !is_empty {
-                stream.seek(&self.sandbox, begin)?;
+            let size = listing.as_deref().and_then(|files| unrotated_size(files, stream.name));
+            match size {
+                _ if !stream.begins => {}
+                Some(size) => stream.seek_unrotated(&self.sandbox, begin, size)?,
+                None => stream.seek(&self.sandbox, begin)?,
             }
             stream.begins = false;
-            open.push(!is_empty);
+            open.push(size != Some(0));
         }
         let needs_times = self.has_timestamps || self.is_merged || open.iter().filter(|it| **it).count() > 1;
         let n_bytes_max = if self.label.is_some() { MERGED_READ_BYTES_MAX } else { READ_BYTES_MAX };
@@ -196,7 +206,10 @@ impl Output {
 
     /// Returns whether the agent has failed to write some of the output.
     pub(crate) fn has_loss(&self) -> anyhow::Result<bool> {
-        Ok(size_of_file(&self.sandbox, mesos_log_format::LOSS_FILE)?.is_some())
+        match self.listed_loss {
+            Some(has_loss) => Ok(has_loss),
+            None => Ok(size_of_file(&self.sandbox, mesos_log_format::LOSS_FILE)?.is_some()),
+        }
     }
 
     /// Returns whether the latest read has found nothing because the agent has no such sandbox.
@@ -267,6 +280,15 @@ impl Cursor {
     }
 }
 
+/// Returns the size of the file `name` in a listing, unless it is missing or has been rotated.
+fn unrotated_size(files: &[File], name: &str) -> Option<u64> {
+    let (counter, copy_prefix) = (mesos_log_format::counter_file(name), format!("{name}."));
+    if files.iter().any(|file| file.name() == counter || file.name().starts_with(&copy_prefix)) {
+        return None;
+    }
+    files.iter().find(|file| file.name() == name).map(|file| file.size)
+}
+
 /// Returns the names of a file's rotated copies, oldest first.
 fn rotated_files(sandbox: &Sandbox, name: &str) -> anyhow::Result<Vec<String>> {
     let files = sandbox.list("")?.unwrap_or_default();
@@ -280,16 +302,16 @@ fn rotated_files(sandbox: &Sandbox, name: &str) -> anyhow::Result<Vec<String>> {
 /// Returns the offset and contents of a file's last `TAIL_BYTES`.
 pub fn read_tail(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
     let Some(size) = size_of_file(sandbox, file)? else { return Ok(None) };
-    read_before(sandbox, file, size).map(Some)
+    read_before(sandbox, file, size, TAIL_BYTES).map(Some)
 }
 
 fn size_of_file(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<u64>> {
     Ok(sandbox.read(file, u64::MAX >> 1)?.map(|(size, _)| size))
 }
 
-/// Returns the offset and contents of the `TAIL_BYTES` that precede `end`.
-fn read_before(sandbox: &Sandbox, file: &str, end: u64) -> anyhow::Result<(u64, Vec<u8>)> {
-    let begin = end.saturating_sub(TAIL_BYTES);
+/// Returns the offset and contents of the `n_bytes` that precede `end`.
+fn read_before(sandbox: &Sandbox, file: &str, end: u64, n_bytes: u64) -> anyhow::Result<(u64, Vec<u8>)> {
+    let begin = end.saturating_sub(n_bytes);
     let (mut text, length) = (Vec::new(), (end - begin) as usize);
     while text.len() < length
         && let Some((_, piece)) =
@@ -357,8 +379,10 @@ fn rewind_file(
     mut end: u64,
     mut ends: usize,
 ) -> anyhow::Result<Result<u64, usize>> {
+    let mut n_bytes = FIRST_TAIL_BYTES;
     while end > 0 {
-        let (begin, text) = read_before(sandbox, file, end)?;
+        let (begin, text) = read_before(sandbox, file, end, n_bytes)?;
+        n_bytes = TAIL_BYTES;
         match rewind_lines(&text, ends) {
             Ok(offset) => return Ok(Ok(begin + offset as u64)),
             Err(missing) => (end, ends) = (begin, missing),
@@ -425,6 +449,21 @@ impl Stream {
         Ok(())
     }
 
+    /// Like [`seek`](Self::seek), for a file that had `size` bytes, and had never been rotated.
+    fn seek_unrotated(&mut self, sandbox: &Sandbox, begin: StartAt, size: u64) -> anyhow::Result<()> {
+        self.cursor.offset = match begin {
+            _ if size == 0 => 0,
+            StartAt::Start => 0,
+            StartAt::Tail(0) => size,
+            StartAt::Tail(lines) => rewind_file(sandbox, self.name, size - 1, lines)?.unwrap_or(0),
+            StartAt::Since(time) => offset_at(sandbox, self.name, time)?,
+        };
+        if let End::Now = self.end {
+            self.end = End::At { generation: 0, offset: size };
+        }
+        Ok(())
+    }
+
     /// Reads the next chunk, or moves on to the next file. Returns false at the end of the output.
     fn advance(&mut self, sandbox: &Sandbox, reading: Reading) -> anyhow::Result<bool> {
         if let Some((file, cursor)) = self.backlog.front_mut() {
@@ -445,6 +484,10 @@ impl Stream {
         let chunk = self.cursor.peek(sandbox, &file, reading)?;
         let sequence = self.read_sequence(sandbox)?;
         if sequence > self.sequence {
+            if let (0, End::At { generation: 0, offset }) = (self.sequence, &mut self.end) {
+                // The size in the listing may have been that of the next file already.
+                *offset = u64::MAX;
+            }
             // The chunk and its times may be from another file.
             (self.sequence, self.cursor) = (sequence, Cursor::at(self.cursor.offset));
             return Ok(true);

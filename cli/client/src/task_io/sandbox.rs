@@ -191,7 +191,7 @@ impl Task {
     pub fn endpoints(&self, client: &Client) -> anyhow::Result<Vec<Endpoint>> {
         let relay = format!("/relay/exec/{}", percent_encode(&self.agent_id));
         let relay = with_query(&relay, &[("framework_id", &self.framework_id), ("task_id", &self.id)]);
-        let relay = Endpoint { to: client.leader()?, path: relay, http: http::client() };
+        let relay = Endpoint { to: client.likely_leader()?, path: relay, http: http::client() };
         if client.needs_relay() {
             return Ok(vec![relay]);
         }
@@ -239,7 +239,9 @@ impl Task {
         if self.state == "unreachable" {
             bail!(CommandError::AgentUnreachable(self.agent_id.clone()));
         }
-        let is_relayed = relayed.contains(&self.agent_id);
+        // The agent of a running task is registered.
+        let is_known = self.state == "running" && http::is_known_as_managed();
+        let is_relayed = is_known || relayed.contains(&self.agent_id);
         let source = if is_relayed { Source::Agent(self.agent_id.clone()) } else { self.source(client)? };
         if let Source::Agent(id) = &source {
             relayed.insert(id.clone());
@@ -282,6 +284,13 @@ pub(crate) struct File {
     pub(crate) mtime: f64,
     pub(crate) mode: String,
     pub(crate) uid: String,
+}
+
+impl File {
+    /// Returns the last component of its path.
+    pub(crate) fn name(&self) -> &str {
+        self.path.rsplit_once('/').map_or(&self.path, |(_, name)| name)
+    }
 }
 
 impl Sandbox {

@@ -19,7 +19,7 @@ pub(crate) fn explain(
     object: &Object,
     is_json: bool,
 ) -> anyhow::Result<(String, String)> {
-    let members = services.members(object)?;
+    let mut members = services.members(object)?;
     let mut whole = String::new();
     let mut short = String::new();
     let Some(first) = members.first() else { return Ok((whole, short)) };
@@ -28,8 +28,9 @@ pub(crate) fn explain(
     let mut conditions = conditions_by_service(&services.client)?;
     let unreachable =
         report::unreachable(&stack).map(|note| format!(" Note that {note}.")).unwrap_or_default();
-    for ServiceRow { id, .. } in &members {
-        let detail = services.detail(id)?;
+    let details = crate::parallel::map(&mut members, |member| services.detail(&member.id));
+    for (ServiceRow { id, .. }, detail) in members.iter().zip(details) {
+        let detail = detail?;
         let answer = answer(&detail, &stack) + &rollback(id, &stack).unwrap_or_default() + &unreachable;
         let mut problems = conditions.remove(id).unwrap_or_default();
         problems.extend(shortfalls(&services.client, &detail)?);

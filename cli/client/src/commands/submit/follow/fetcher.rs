@@ -21,26 +21,18 @@ use crate::commands::submit::shipments::{progress, repair_shipments};
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
-/// How many files wait for the disk together.
-const SYNC_THREADS: usize = 16;
 
 /// Returns once these files and directories are on disk.
 pub(super) fn sync_all(paths: &[PathBuf]) -> anyhow::Result<()> {
-    let sync = |paths: &[PathBuf]| {
-        for path in paths.iter().filter(|path| path.symlink_metadata().is_ok_and(|file| !file.is_symlink())) {
-            File::open(path)
-                .and_then(|file| file.sync_all())
-                .with_context(|| format!("cannot fsync {}", path.display()))?;
+    let synced = crate::parallel::map(&mut Vec::from_iter(paths), |path| {
+        if !path.symlink_metadata().is_ok_and(|file| !file.is_symlink()) {
+            return Ok(());
         }
-        anyhow::Ok(())
-    };
-    std::thread::scope(|scope| {
-        let parts = paths.chunks(paths.len().div_ceil(SYNC_THREADS).max(1));
-        let threads = Vec::from_iter(parts.map(|part| scope.spawn(move || sync(part))));
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
+        File::open(&path)
+            .and_then(|file| file.sync_all())
+            .with_context(|| format!("cannot fsync {}", path.display()))
+    });
+    synced.into_iter().collect()
 }
 
 /// What has become of the files of a row.
