@@ -95,7 +95,7 @@ impl<'a> Remote<'a> {
     ) -> Result<u64, ShipError> {
         let mut n_bytes_sent = 0;
         for _ in 0..UPLOADS_MAX {
-            let chunks = std::thread::scope(|scope| {
+            let stored = std::thread::scope(|scope| {
                 let mut uploader = Uploader::new(self, scope);
                 let mut n_done = 0;
                 let mut add = |name, chunk: Bytes| {
@@ -106,11 +106,14 @@ impl<'a> Remote<'a> {
                 let mut writer = ChunkWriter::new(&mut add);
                 write(&mut writer)?;
                 let chunks = writer.finish()?;
-                n_bytes_sent += uploader.finish()?;
-                Ok::<_, ShipError>(chunks)
+                let list = Manifest::write(&chunks, |list| self.write(Operation::PutChunk(list.into())))?;
+                // The record follows the last chunks in their batch, so a small archive takes one round trip.
+                let (n_bytes, mut writes) = uploader.finish()?;
+                n_bytes_sent += n_bytes;
+                writes.push(Operation::PutRecord(record.to_owned(), list.into()));
+                Ok::<_, ShipError>(self.write_all(writes))
             })?;
-            let list = Manifest::write(&chunks, |list| self.write(Operation::PutChunk(list.into())))?;
-            match self.write(Operation::PutRecord(record.to_owned(), list.into())) {
+            match stored {
                 Err(ShipError::Missing) => {}
                 stored => return stored.map(|()| n_bytes_sent),
             }

@@ -78,17 +78,22 @@ impl<'scope, 'env> Uploader<'scope, 'env> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let started = Instant::now();
-        self.in_flight.start(move || Ok((store(remote, batch)?, started.elapsed())))
+        self.in_flight.start(move || {
+            let (n_bytes, writes) = missing_chunks(remote, batch)?;
+            remote.write_all(writes)?;
+            Ok((n_bytes, started.elapsed()))
+        })
     }
 
-    /// Returns once all chunks are stored, with the number of bytes that had to be sent.
-    pub(crate) fn finish(mut self) -> Result<u64, ShipError> {
+    /// Waits for the batches in flight. Returns the number of bytes that are sent in all, and the writes of the last batch,
+    /// which the caller must send.
+    pub(crate) fn finish(mut self) -> Result<(u64, Vec<Operation>), ShipError> {
         self.await_free_lane()?;
-        self.n_bytes_sent += store(self.remote, self.batch)?;
+        let (n_last_bytes, writes) = missing_chunks(self.remote, self.batch)?;
         while let Some((n_bytes, _)) = self.in_flight.finish_one()? {
             self.n_bytes_sent += n_bytes;
         }
-        Ok(self.n_bytes_sent)
+        Ok((self.n_bytes_sent + n_last_bytes, writes))
     }
 
     fn await_free_lane(&mut self) -> Result<(), ShipError> {
@@ -103,8 +108,8 @@ impl<'scope, 'env> Uploader<'scope, 'env> {
     }
 }
 
-/// Returns the number of bytes that had to be sent.
-fn store(remote: Remote<'_>, batch: Vec<(Hash, Bytes)>) -> Result<u64, ShipError> {
+/// Links the chunks that the masters have. Returns the size of the others, and the operations that write them.
+fn missing_chunks(remote: Remote<'_>, batch: Vec<(Hash, Bytes)>) -> Result<(u64, Vec<Operation>), ShipError> {
     let large = batch.iter().filter(|(_, chunk)| chunk.len() >= LINK_BYTES_MIN);
     let linked = remote.link(large.map(|(name, _)| *name).collect())?;
     let mut n_bytes = 0;
@@ -115,8 +120,7 @@ fn store(remote: Remote<'_>, batch: Vec<(Hash, Bytes)>) -> Result<u64, ShipError
             puts.push(Operation::PutChunk(Data(chunk)));
         }
     }
-    remote.write_all(puts)?;
-    Ok(n_bytes)
+    Ok((n_bytes, puts))
 }
 
 /// The chunks of one reply, and how many were asked for. A chunk that the masters lack is `None`.
