@@ -77,3 +77,22 @@ impl Usage {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_who_fills_their_share_leaves_room_for_a_teammate() {
+        let mut usage = Usage { limits: Some(Size { entries: 900, bytes: u64::MAX }), ..Usage::default() };
+        let entries = |entries| Size { entries, bytes: 0 };
+        let mut n_held = 0;
+        while usage.check_share("ada", entries(n_held), entries(n_held), entries(1)).is_ok() {
+            usage.record(format!("job-{n_held}"), Some(""));
+            n_held += 1;
+        }
+        assert_eq!(n_held, 300);
+        assert_eq!(usage.check_share("bea", entries(0), entries(n_held), entries(100)), Ok(()));
+        assert_eq!(usage.check_share("the team", entries(n_held), entries(0), entries(100)), Ok(()));
+    }
+}
