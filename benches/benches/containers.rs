@@ -8,8 +8,6 @@
 //!   `crun run`.
 //! - `bridge`: the same on `mesos-bridge`, compared with `docker run`.
 //! - `storm`: one ACCEPT launches 500 `true` tasks. Time to the last TASK_FINISHED.
-//! - `pull`: from the ACCEPT to TASK_RUNNING with a 200 MB image of ten layers from a local registry, compared
-//!   with `skopeo copy` to a directory.
 //! - `statistics`: latency of `GET /containers` with 1,000 containers, and the CPU time that one request per second adds
 //!   to an idle agent.
 
@@ -30,10 +28,9 @@ use mesos_benches::{
     Target, chosen_parts, host, is_full, masters, ms, note, peers, percentile, print_load, row, runs, sized,
 };
 use mesos_testkit::{Cluster, Role};
-use rand::Rng;
 use serde_json::{Value, json};
 
-const PARTS: [&str; 6] = ["start", "host", "bridge", "storm", "pull", "statistics"];
+const PARTS: [&str; 5] = ["start", "host", "bridge", "storm", "statistics"];
 const RESOURCES: &str = "--resources=cpus:1000;mem:262144;disk:65536";
 
 fn main() {
@@ -122,13 +119,10 @@ fn bench() -> Result<(), Box<dyn Error>> {
         on_host_network(&work.join("bundle"), isolated.agent())?;
     }
     if runs("bridge") {
-        on_bridge(&work.join("docker"), isolated.agent(), &groups, &root)?;
+        on_bridge(&work.join("docker"), isolated.agent(), &groups, &root.blob)?;
     }
     if runs("storm") {
         storm(&mut isolated.scheduler)?;
-    }
-    if runs("pull") {
-        pulls(&work, &mut isolated, &registry, &root)?;
     }
     if runs("statistics") {
         statistics(&mut isolated)?;
@@ -252,37 +246,6 @@ fn storm(scheduler: &mut Scheduler) -> io::Result<()> {
     }
     row("500 isolated tasks at once, until the last has finished", ms(start) / 1e3, "s", Target::AtMost(5.0));
     scheduler.settle()
-}
-
-fn pulls(work: &Path, launcher: &mut Launcher, registry: &Registry, root: &[u8]) -> io::Result<()> {
-    let has_peer = peers::is_installed("skopeo");
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    let bytes = if is_full() { 20_000_000 } else { 100_000 };
-    for n in 0..if is_full() { 5 } else { 1 } {
-        let mut layers = vec![root.to_vec()];
-        for _ in 0..10 {
-            let mut content = vec![0; bytes];
-            rand::rng().fill_bytes(&mut content);
-            layers.push(layer(&Default::default(), &content)?);
-        }
-        let name = format!("large-{n}");
-        registry.add(&name, layers);
-        ours.push(launcher.launch(&name, Some(&name))?);
-        if has_peer {
-            theirs.push(peers::copy_image(registry.address, &name, &work.join(&name))?);
-            std::fs::remove_dir_all(work.join(&name))?;
-        }
-        registry.clear();
-    }
-    // Take the fastest run: background load can only slow a run down.
-    let [ours, theirs] = [ours, theirs].map(|mut took| percentile(&mut took, 0.0));
-    if has_peer {
-        note("copy of an image of 200 MB by skopeo", theirs, "ms");
-        row("  pulled, unpacked and started by the agent", ours, "ms", Target::AtMost(theirs));
-    } else {
-        note("an image of 200 MB pulled, unpacked and started", ours, "ms");
-    }
-    Ok(())
 }
 
 fn statistics(launcher: &mut Launcher) -> Result<(), Box<dyn Error>> {

@@ -84,7 +84,12 @@ pub fn run(bench: impl FnOnce() -> Result<(), Box<dyn std::error::Error>>) -> ! 
 
 /// Creates a temporary directory that is removed when the benchmark exits.
 pub fn scratch() -> io::Result<PathBuf> {
-    let path = tempfile::Builder::new().prefix("mesos-bench-").tempdir()?.keep();
+    scratch_in(&std::env::temp_dir())
+}
+
+/// Like [`scratch`], below `parent`.
+pub fn scratch_in(parent: &Path) -> io::Result<PathBuf> {
+    let path = tempfile::Builder::new().prefix("mesos-bench-").tempdir_in(parent)?.keep();
     lock(&SCRATCH).push(path.clone());
     Ok(path)
 }

@@ -13,9 +13,23 @@ use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
-const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-const CONFIG: &str = "application/vnd.docker.container.image.v1+json";
-const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
+const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+/// The media type of a layer that is compressed with gzip.
+pub const GZIP_LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+/// The media type of a layer that is compressed with zstd.
+pub const ZSTD_LAYER: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
+
+/// A compressed layer.
+#[derive(Clone)]
+pub struct Layer {
+    /// Its media type.
+    pub kind: &'static str,
+    /// The compressed archive.
+    pub blob: Vec<u8>,
+    /// The SHA-256 of the uncompressed archive, in hex.
+    pub diff_id: String,
+}
 
 /// Returns the paths of the given host programs and their shared libraries.
 pub fn programs(paths: &[&str]) -> io::Result<BTreeSet<String>> {
@@ -30,9 +44,8 @@ pub fn programs(paths: &[&str]) -> io::Result<BTreeSet<String>> {
 }
 
 /// Builds an image layer from the host files `files`, plus one file that holds `content`.
-pub fn layer(files: &BTreeSet<String>, content: &[u8]) -> io::Result<Vec<u8>> {
-    // Use the gzip format that registries serve, but without compression.
-    let mut layer = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::none()));
+pub fn layer(files: &BTreeSet<String>, content: &[u8]) -> io::Result<Layer> {
+    let mut layer = tar::Builder::new(Vec::new());
     for path in files {
         layer.append_path_with_name(fs::canonicalize(path)?, path.trim_start_matches('/'))?;
     }
@@ -44,7 +57,10 @@ pub fn layer(files: &BTreeSet<String>, content: &[u8]) -> io::Result<Vec<u8>> {
     header.set_mtime(0);
     let name = hash(content);
     layer.append_data(&mut header, Path::new("data").join(&name[..8]), content)?;
-    layer.into_inner()?.finish()
+    let archive = layer.into_inner()?;
+    let mut blob = GzEncoder::new(Vec::new(), Compression::fast());
+    blob.write_all(&archive)?;
+    Ok(Layer { kind: GZIP_LAYER, blob: blob.finish()?, diff_id: hash(&archive) })
 }
 
 fn hash(bytes: &[u8]) -> String {
@@ -78,11 +94,11 @@ impl Registry {
     }
 
     /// Adds the image `NAME:1`.
-    pub fn add(&self, name: &str, layers: Vec<Vec<u8>>) {
+    pub fn add(&self, name: &str, layers: Vec<Layer>) {
         let named = |kind, bytes: Vec<u8>| (format!("sha256:{}", hash(&bytes)), kind, bytes);
         let described = |(digest, kind, bytes): &(String, &'static str, Vec<u8>)| json!({ "mediaType": kind, "size": bytes.len(), "digest": digest });
-        let layers: Vec<_> = layers.into_iter().map(|layer| named(LAYER, layer)).collect();
-        let ids: Vec<&String> = layers.iter().map(|(digest, ..)| digest).collect();
+        let ids: Vec<_> = layers.iter().map(|layer| format!("sha256:{}", layer.diff_id)).collect();
+        let layers: Vec<_> = layers.into_iter().map(|layer| named(layer.kind, layer.blob)).collect();
         let config = json!({
             "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }, "os": "linux",
             "config": { "Env": ["PATH=/bin:/usr/bin"] }, "rootfs": { "type": "layers", "diff_ids": ids },
@@ -94,16 +110,14 @@ impl Registry {
         });
         let blobs = layers.into_iter().chain([config]);
         let blobs = blobs.map(|(digest, kind, bytes)| (format!("/v2/{name}/blobs/{digest}"), kind, bytes));
-        let manifest = (format!("/v2/{name}/manifests/1"), MANIFEST, manifest.to_string().into_bytes());
+        let manifest = manifest.to_string().into_bytes();
+        let versions = ["1".to_owned(), format!("sha256:{}", hash(&manifest))];
+        let manifests =
+            versions.map(|version| (format!("/v2/{name}/manifests/{version}"), MANIFEST, manifest.clone()));
         let mut documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
-        for (path, kind, bytes) in blobs.chain([manifest]) {
+        for (path, kind, bytes) in blobs.chain(manifests) {
             documents.insert(path, (kind, Arc::new(bytes)));
         }
-    }
-
-    /// Removes all images.
-    pub fn clear(&self) {
-        self.documents.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
@@ -43,7 +42,9 @@ pub fn leave_host_network() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)?;
     mount(none, "/", none, MsFlags::MS_SLAVE | MsFlags::MS_REC, none)?;
     mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), none)?;
-    run(Command::new("ip").args(["link", "set", "lo", "up"])).map(drop)
+    run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+    // Slurm resolves `localhost` with AI_ADDRCONFIG, which ignores 127.0.0.1. See getaddrinfo(3).
+    run(Command::new("ip").args(["address", "add", "127.0.0.2/8", "dev", "lo"])).map(drop)
 }
 
 /// A Docker engine with default settings. It stops when dropped.
@@ -133,11 +134,4 @@ pub fn run_bundle(runtime: &'static str, bundle: &Path, n: usize) -> io::Result<
             .collect()
     });
     runs.join().map_err(|_| io::Error::other("the runner thread panicked"))?
-}
-
-/// Returns the milliseconds that `skopeo` takes to copy an image into a directory.
-pub fn copy_image(registry: SocketAddr, name: &str, to: &Path) -> io::Result<f64> {
-    let mut skopeo = Command::new("skopeo");
-    skopeo.args(["--insecure-policy", "copy", "--src-tls-verify=false"]);
-    run(skopeo.arg(format!("docker://{registry}/{name}:1")).arg(format!("dir:{}", to.display())))
 }

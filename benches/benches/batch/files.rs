@@ -5,12 +5,9 @@
 use std::fs;
 use std::time::Duration;
 
-use mesos_benches::host::{self, scratch};
 use mesos_benches::shell::Shell;
-use mesos_benches::{Result, Target, is_full, note, percentile, row, sized};
+use mesos_benches::{Result, Target, is_full, link, member, note, percentile, row, sized};
 use mesos_testkit::{Cluster, Role};
-
-use crate::link;
 
 /// In each direction.
 const DELAY: Duration = Duration::from_millis(20);
@@ -31,14 +28,7 @@ pub(crate) fn bench() -> Result<()> {
 fn measure() -> Result<()> {
     let quiet = "--logging_level=ERROR";
     let cluster = Cluster::builder().network().master_flags(&[quiet]).agent_flags(&[quiet]).start();
-    let (directory, programs) = (scratch()?, scratch()?);
-    std::os::unix::fs::symlink(host::binary()?, programs.join("mesos"))?;
-    let env = vec![
-        ("PATH", format!("{}:/usr/bin:/usr/sbin:/bin", programs.display())),
-        ("XDG_CONFIG_HOME", cluster.member().config.display().to_string()),
-        ("XDG_CACHE_HOME", scratch()?.display().to_string()),
-    ];
-    let shell = &Shell { directory, uid: None, env };
+    let shell = &member::shell(&cluster)?;
     let (n_files, n_lines) = (sized(300), sized(100_000));
     shell.run(&format!(
         r#"mesos run quiet --min-healthy=0secs --cpus=0.1 -- 'echo 1; exec sleep 3600'

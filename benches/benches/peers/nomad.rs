@@ -11,7 +11,8 @@ use mesos_benches::{Result, ms};
 use mesos_testkit::free_port;
 use serde_json::{Value, json};
 
-use crate::{FAILOVER, METRICS, Results, is_chosen, median, shell, until};
+use crate::tasks::{self, Runner};
+use crate::{FAILOVER, METRICS, N_ROUNDS, Results, is_chosen, repeat, shell, until};
 
 /// A server or a client. It is killed on drop, with all its tasks.
 struct Agent {
@@ -131,7 +132,7 @@ pub(crate) fn bench(results: &mut Results) -> Result<()> {
         until("Nomad's tasks are killed", || Ok(remove_cgroups("nomad") && remove_cgroups("nomad.slice")))?;
     }
     if is_chosen("failover", &METRICS) {
-        results.add(FAILOVER, "Nomad", median(5, fail_over)?);
+        results.add(FAILOVER, "Nomad", repeat(N_ROUNDS, fail_over)?);
     }
     Ok(())
 }
@@ -146,7 +147,7 @@ fn on_one_agent(results: &mut Results, shell: &Shell) -> Result<()> {
     until("Nomad's client is ready", || {
         Ok(get_json(agent.http, "/v1/nodes").is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
     })?;
-    results.run_tasks("Nomad", |program, n| {
+    let run = |program: &str, n| {
         n_jobs += 1;
         let id = format!("job-{n_jobs}");
         std::fs::write(shell.directory.join("job.json"), job(&id, "batch", n, program).to_string())?;
@@ -158,7 +159,9 @@ fn on_one_agent(results: &mut Results, shell: &Shell) -> Result<()> {
         ))?;
         until("Nomad's tasks end", || Ok(agent.count(&id, "Complete")? + agent.count(&id, "Failed")? == n))?;
         Ok((ms(start), agent.count(&id, "Complete")?))
-    })?;
+    };
+    // Its tasks and its service take half a minute each.
+    tasks::measure(results, &mut [Runner { system: "Nomad", run: Box::new(run) }], 1)?;
     if is_chosen("service", &METRICS) {
         agent.register(&service("service", 0))?;
         let scale = |n| agent.register(&service("service", n));

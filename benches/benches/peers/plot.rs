@@ -11,8 +11,8 @@ use crate::{
 
 /// Pixels.
 const ROW: i32 = 25;
-const BAR_LEFT: i32 = 120;
-const BAR_MAX: f64 = 150.0;
+const BAR_LEFT: i32 = 140;
+const BAR_MAX: f64 = 135.0;
 
 pub(crate) fn draw(results: &Results) -> Result<String> {
     let machine = date_and_machine()?;
@@ -33,8 +33,10 @@ pub(crate) fn draw(results: &Results) -> Result<String> {
 }
 
 fn draw_bars(area: &Area<'_>, metric: Metric, results: &Results) -> mesos_plot::Result {
-    let mut bars: Vec<_> =
-        results.figures.iter().filter(|it| it.0 == metric).map(|it| (it.1, it.2)).collect();
+    let mut bars: Vec<_> = (results.figures.iter())
+        .filter(|figure| figure.metric == metric)
+        .map(|figure| (figure.system, figure.samples.median()))
+        .collect();
     bars.sort_by(|a, b| if metric == TASKS { b.1.total_cmp(&a.1) } else { a.1.total_cmp(&b.1) });
     let longest = bars.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
     write(area, metric.0.to_owned(), (0, 12), 20)?;

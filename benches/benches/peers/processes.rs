@@ -54,39 +54,30 @@ fn trees(is_root: impl Fn(&Process) -> bool) -> io::Result<Vec<Process>> {
     Ok(found)
 }
 
-fn descendants() -> io::Result<Vec<Process>> {
-    trees(|it| it.parent == std::process::id())
-}
-
-/// Also finds daemons that have detached from this process, provided that it has left the host's network.
-fn of_this_network() -> io::Result<Vec<Process>> {
+/// Returns the processes of the running system. Its daemons may detach, so they are found by the benchmark's own network
+/// namespace. A smoke test has none, and finds only its descendants.
+fn of_system() -> io::Result<Vec<Process>> {
+    if !mesos_benches::is_full() {
+        return trees(|process| process.parent == std::process::id());
+    }
     let own = fs::read_link("/proc/thread-self/ns/net")?;
-    trees(|it| fs::read_link(it.file("ns/net")).is_ok_and(|namespace| namespace == own))
-}
-
-fn pss_without_instances(processes: &[Process]) -> f64 {
-    processes.iter().filter(|it| it.name != INSTANCE).filter_map(Process::pss).sum()
+    trees(|process| fs::read_link(process.file("ns/net")).is_ok_and(|namespace| namespace == own))
 }
 
 pub(crate) fn n_instances() -> io::Result<usize> {
-    Ok(descendants()?.iter().filter(|it| it.name == INSTANCE).count())
+    Ok(of_system()?.iter().filter(|process| process.name == INSTANCE).count())
 }
 
-/// Returns the PSS of all descendants but the instances, in bytes.
+/// Returns the PSS of the system's processes without the instances, in bytes.
 pub(crate) fn overhead_bytes() -> io::Result<f64> {
-    Ok(pss_without_instances(&descendants()?))
+    Ok(of_system()?.iter().filter(|process| process.name != INSTANCE).filter_map(Process::pss).sum())
 }
 
-/// Like [`overhead_bytes`], for a system whose daemons detach.
-pub(crate) fn daemon_bytes() -> io::Result<f64> {
-    Ok(pss_without_instances(&of_this_network()?))
-}
-
-/// Returns the first argument of each instance of a system whose daemons detach.
+/// Returns the first argument of each instance.
 pub(crate) fn arguments_of_instances() -> io::Result<Vec<String>> {
     let argument = |process: &Process| {
         let command_line = fs::read_to_string(process.file("cmdline")).ok()?;
         command_line.split('\0').nth(1).map(str::to_owned)
     };
-    Ok(of_this_network()?.iter().filter(|it| it.name == INSTANCE).filter_map(argument).collect())
+    Ok(of_system()?.iter().filter(|it| it.name == INSTANCE).filter_map(argument).collect())
 }

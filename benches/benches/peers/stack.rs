@@ -64,10 +64,11 @@ fn measure(results: &mut Results, system: &'static str, deploy: impl Fn(&str) ->
         })?;
         Ok(ms(start) / 1e3)
     };
-    results.add(DEPLOY, system, time(0, OLD)?);
-    results.add(SCALE, system, time(REPLICAS, OLD)?);
-    results.add(STACK_MEMORY, system, processes::daemon_bytes()? / 1e6);
-    results.add(UPDATE, system, time(REPLICAS, NEW)?);
+    let mut add = |metric, value| results.add_one(metric, system, value);
+    add(DEPLOY, time(0, OLD)?);
+    add(SCALE, time(REPLICAS, OLD)?);
+    add(STACK_MEMORY, processes::overhead_bytes()? / 1e6);
+    add(UPDATE, time(REPLICAS, NEW)?);
     Ok(())
 }
 

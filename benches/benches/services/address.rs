@@ -8,11 +8,15 @@ use std::time::{Duration, Instant};
 
 use mesos_benches::host::eventually;
 use mesos_benches::http::{Connection, JSON, get_json, request};
-use mesos_benches::{Result, Target, chosen_parts, is_full, masters, note, percentile, row, sized};
+use mesos_benches::samples::{Measure, alternate};
+use mesos_benches::{Result, Target, chosen_parts, is_full, masters, row, sized};
+use mesos_testkit::{Cluster, Network, output_of, script};
 use serde_json::{Value, json};
 
 const MASTER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 1), 5050));
 const PUBLISHED: u16 = 8000;
+const ROUTED_WORKER: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 11);
+const ROUTED_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 254);
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
 const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 /// Below TCP's initial retransmission timeout, so that a dropped SYN counts as a lost request.
@@ -128,24 +132,34 @@ fn throughput(to: SocketAddr) -> io::Result<f64> {
     Ok(n_requests as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Compares the host port of the only instance, on machine 1, with the published port. Rounds alternate to cancel drift.
+/// Gives the client and machine 1 a second address each, between which the master's machine routes. It has no agent, so it
+/// neither tracks connections nor filters packets.
+fn route_through_master(cluster: &Cluster) {
+    let (router, worker, client) = (MASTER.ip(), at(1, 0).ip(), Network::CLIENT);
+    cluster.machines[0].sh(&format!(
+        "cd /proc/sys/net/ipv4; echo 1 > ip_forward; echo 0 | tee conf/*/send_redirects
+        ip route add {ROUTED_WORKER} via {worker}; ip route add {ROUTED_CLIENT} via {client}"
+    ));
+    cluster.machines[1]
+        .sh(&format!("ip address add {ROUTED_WORKER} dev lo; ip route add {ROUTED_CLIENT} via {router}"));
+    output_of(&mut script(&format!(
+        "ip address add {ROUTED_CLIENT} dev lo; ip route add {ROUTED_WORKER} via {router} src {ROUTED_CLIENT}"
+    )));
+}
+
+/// Compares the host port of the only instance, on machine 1, with the published port.
 fn compare_throughput() -> io::Result<()> {
     let host_port = serde_json::from_value(app()["tasks"][0]["ports"][0].clone())?;
-    let (mut direct, mut local, mut remote) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..sized(25) {
-        let base = throughput(at(1, host_port))?;
-        direct.push(base);
-        local.push(throughput(at(1, PUBLISHED))? / base);
-        remote.push(throughput(at(2, PUBLISHED))? / base);
-    }
-    note("a direct connection to the instance's host port", percentile(&mut direct, 0.5), "requests/s");
-    row(
-        "  the stable address on the instance's machine",
-        percentile(&mut local, 0.5),
-        "x",
-        Target::AtLeast(0.9),
-    );
-    row("  the stable address on another machine", percentile(&mut remote, 0.5), "x", Target::AtLeast(0.9));
+    let addresses = [at(1, host_port), at(1, PUBLISHED), (ROUTED_WORKER, host_port).into(), at(2, PUBLISHED)];
+    let mut measures = addresses.map(|to| -> Measure<'_> { Box::new(move || Ok(throughput(to)?)) });
+    let samples = alternate(15, &mut measures).map_err(|error| io::Error::other(error.to_string()))?;
+    let (direct, local, routed, remote) = (&samples[0], &samples[1], &samples[2], &samples[3]);
+    direct.print("a direct connection to the instance's host port", "requests/s");
+    local
+        .divided_by(direct)
+        .print_ratio("  the stable address on the instance's machine", Target::AtLeast(0.9));
+    routed.print("the same through a plain router", "requests/s");
+    remote.divided_by(routed).print_ratio("  the stable address on another machine", Target::AtLeast(0.9));
     Ok(())
 }
 
@@ -162,6 +176,7 @@ fn measure() -> io::Result<()> {
     let version = |n: usize| format!("exec {program} {n}");
     deploy(&version(0), 1, "1")?;
     eventually("the service answers", || (1..=3).all(|n| connect(at(n, PUBLISHED)).is_ok()))?;
+    route_through_master(&cluster);
     compare_throughput()?;
 
     deploy(&version(1), 3, "123")?;

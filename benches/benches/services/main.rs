@@ -4,7 +4,7 @@
 //! - `start`: scales an app from 0 to 1,000 `sleep` instances on 20 real agents, then kills the leader of
 //!   three masters.
 //! - `address`: requests lost at a published port in upgrades, a drain and an agent restart, and its throughput against
-//!   a direct connection. Needs root, iproute2 and nftables.
+//!   a direct connection and plain routing. Needs root, iproute2 and nftables.
 
 mod address;
 

@@ -6,8 +6,8 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use mesos_benches::Result;
-use mesos_benches::shell::Shell;
+use crate::Result;
+use crate::shell::Shell;
 
 const PIECE_BYTES: usize = 256 << 10;
 const PIECES_IN_FLIGHT_MAX: usize = 256;
@@ -15,7 +15,7 @@ const PIECES_IN_FLIGHT_MAX: usize = 256;
 const DIRECT_PORT: u16 = 1;
 
 /// Delays each direction of all later connections to `master` from this network namespace, which must be the benchmark's own.
-pub(crate) fn delay(shell: &Shell, master: SocketAddr, delay: Duration) -> Result<()> {
+pub fn delay(shell: &Shell, master: SocketAddr, delay: Duration) -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let (ip, port, proxy) = (master.ip(), master.port(), listener.local_addr()?.port());
     shell.run(&format!(
