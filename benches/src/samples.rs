@@ -1,12 +1,14 @@
 //! Repeated measurements, and how systems take turns.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::{Result, Target, is_full, percentile, row, sized};
 
 /// How long the machine is left alone before a run, so that the previous system has finished cleaning up.
 const PAUSE_MS: u64 = 200;
+/// A round that takes longer prints its samples, as progress.
+const LONG_ROUND: Duration = Duration::from_secs(10);
 
 /// Takes one measurement.
 pub type Measure<'a> = Box<dyn FnMut() -> Result<f64> + 'a>;
@@ -68,10 +70,16 @@ impl fmt::Display for Samples {
 /// Returns the first error of a measurement.
 pub fn alternate(n_rounds: usize, measures: &mut [Measure<'_>]) -> Result<Vec<Samples>> {
     let mut all = vec![Samples::default(); measures.len()];
-    for _ in 0..if is_full() { n_rounds } else { 1 } {
+    let n_rounds = if is_full() { n_rounds } else { 1 };
+    for round in 1..=n_rounds {
+        let start = Instant::now();
         for (measure, samples) in measures.iter_mut().zip(&mut all) {
             std::thread::sleep(Duration::from_millis(sized(PAUSE_MS)));
             samples.0.push(measure()?);
+        }
+        if start.elapsed() > LONG_ROUND {
+            let values = Vec::from_iter(all.iter().map(|samples| samples.0[round - 1]));
+            println!("  round {round} of {n_rounds}: {values:.2?}");
         }
     }
     Ok(all)
