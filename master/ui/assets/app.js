@@ -2,8 +2,8 @@
 
 import { render } from './vendor/preact.mjs'
 import { useEffect, useRef, useState } from './vendor/hooks.mjs'
-import { setMasters, useConnection, useDocument, useIsOperator, useView } from './live.js'
-import { Age, Empty, Page, address, html, showShortcuts, useAddress, useKey, useSetting } from './parts.js'
+import { ONCE, setMasters, useApi, useConnection, useIsOperator, useModule, useView } from './live.js'
+import { Age, Empty, Failures, Page, address, html, showShortcuts, useAddress, useKey, useSetting } from './parts.js'
 import { Keys } from './keys.js'
 import { number } from './words.js'
 import { Overview } from './pages/overview.js'
@@ -61,21 +61,29 @@ function PageLink({ page: [to, name, count], summary, current }) {
     ${count && (count !== 'problems' || summary?.problems > 0) && html` <span class=${count === 'problems' ? 'bad' : ''}>${summary ? number(summary[count]?.length ?? summary[count]) : ''}</span>`}</a>`
 }
 
+/** Whether the data on the page is current. */
+function Freshness() {
+  const { live, since, failures } = useConnection()
+  if (!live) return html`<span class="state warning">offline <${Age} at=${since} /></span>`
+  if (failures.some(error => error.isTransient)) return html`<span class="state warning">stale</span>`
+  return html`<span class="state running">live</span>`
+}
+
 function Sidebar({ summary, path, isOperator }) {
   const current = path[0] === 'services' ? 'stacks' : path[0] ?? ''
   const links = pages => pages.map(page => html`<${PageLink} page=${page} summary=${summary} current=${current} />`)
   const [isOpen, setOpen] = useSetting('internals')
-  const { live, since, error, account } = useConnection()
+  const { live, error, account } = useConnection()
   const toggleTheme = useTheme()
   // `version` is the API level. An upgrade of the master reconnects, which changes `live`.
-  const version = useDocument(live && '/version', live)?.implementation?.version
+  const version = useApi(live && '/version', { interval: ONCE }).reply?.implementation?.version
   return html`<header class="side">
     <div class="cluster">
       <b>${summary?.cluster ?? 'Mesos'}</b>
       <button class="plain icon i-theme" aria-label="Switch theme" onClick=${toggleTheme}></button>
       <button class="plain icon i-menu" aria-label="Pages" popovertarget="pages"></button>
       <small><span class="leader" title=${summary?.leader}><span>${summary?.leader ?? 'connecting'}</span>${summary && html` <span>(leader)</span>`}</span>
-        ${live ? html`<span class="state running">live</span>` : summary && html`<span class="state warning">offline <${Age} at=${since} /></span>`}</small>
+        ${summary && html`<${Freshness} />`}</small>
       ${error && html`<small class="bad">${error}</small>`}
       ${summary?.trusted_networks?.length > 0 && html`<small class="trusted" role="note">Trusts ${summary.trusted_networks.join(', ')} (--trusted_networks).
         Unless authentication is required, anyone there can run tasks. Secure the cluster with mesos init.</small>`}
@@ -200,7 +208,6 @@ function App() {
   const { needsLogin } = useConnection()
   const summary = useView({ view: 'summary' })?.document
   const isOperator = useIsOperator()
-  const [loaded, load] = useState({ '': Overview })
   useEffect(() => {
     if (!summary) return
     document.body.dataset.cluster = summary.cluster ?? summary.leader
@@ -211,12 +218,15 @@ function App() {
   // Keep the page mounted when only its tab changes.
   const key = path.slice(0, file === 'task' ? 3 : 2).join('/')
   useEffect(() => {
-    if (redirect) return void location.replace(redirect)
-    if (file && !loaded[file]) import(`./pages/${file}.js`).then(page => load(all => ({ ...all, [file]: page.default })))
-  }, [file, redirect])
+    if (redirect) location.replace(redirect)
+  }, [redirect])
   useEffect(() => { scrollTo(0, 0) }, [key])
-  const Shown = file === undefined ? NotFound : loaded[file]
-  const main = html`<main>${Shown && !redirect && html`<${Shown} key=${key} path=${path} summary=${summary} isOperator=${isOperator} />`}</main>`
+  const page = useModule(file && `./pages/${file}.js`)
+  let Shown = page?.default
+  if (file === undefined) Shown = NotFound
+  if (file === '') Shown = Overview
+  const content = Shown && !redirect ? html`<${Shown} key=${key} path=${path} summary=${summary} isOperator=${isOperator} />` : html`<${Failures} />`
+  const main = html`<main>${content}</main>`
   if (needsLogin) return main
   return html`<${Sidebar} summary=${summary} path=${path} isOperator=${isOperator} />${main}<${Keys} pages=${isOperator ? [...everyday, ...internals] : everyday} /><${Announcer} summary=${summary} />`
 }

@@ -3,6 +3,7 @@
 import { h } from './vendor/preact.mjs'
 import { useEffect, useLayoutEffect, useRef, useState } from './vendor/hooks.mjs'
 import htm from './vendor/htm.mjs'
+import { useConnection } from './live.js'
 import { clock, span } from './words.js'
 
 export const html = htm.bind(h)
@@ -140,7 +141,9 @@ export function Bar({ used, allocated = 0, long, tone }) {
 export function Plot({ values, points, most, tone, isLimit }) {
   const from = points - values.length + 1
   const y = value => (35 - 32 * Math.min(1, most > 0 ? value / most : 0)).toFixed(1)
-  const line = values.map((value, n) => `${(60 * (from + n) / points).toFixed(2)},${y(value)}`).join(' ')
+  const vertices = values.map((value, n) => `${(60 * (from + n) / points).toFixed(2)},${y(value)}`)
+  // A single value is drawn as a dot.
+  const line = (vertices.length === 1 ? [...vertices, ...vertices] : vertices).join(' ')
   return html`<svg class="plot" viewBox="0 0 60 36" preserveAspectRatio="none" aria-hidden="true" style=${tone && { '--tone': `var(--${tone})` }}>
     <line x1="20" x2="20" y2="36" /><line x1="40" x2="40" y2="36" />${isLimit && html`<line class="limit" x2="60" y1="3" y2="3" />`}<polyline points=${line} />
   </svg>`
@@ -150,6 +153,17 @@ export const Ticks = ({ until, span }) => html`<span class="ticks">${[3, 2, 1, 0
 
 // ---- Page layout
 
+/** Says which data on the page is stale or missing, and why. */
+export function Failures() {
+  const { failures, isUnreachable, needsLogin } = useConnection()
+  if (needsLogin) return
+  const messagesOf = errors => [...new Set(errors.map(error => error.message))].join(' ')
+  const outage = isUnreachable ? 'The master did not respond.' : messagesOf(failures.filter(error => error.isTransient))
+  const refusal = messagesOf(failures.filter(error => !error.isTransient))
+  return html`${outage && html`<p class="failure" role="alert"><b>This page is incomplete or stale, and keeps trying.</b> ${outage}</p>`}
+    ${refusal && html`<p class="failure" role="alert"><b>A part of this page cannot be shown.</b> ${refusal}</p>`}`
+}
+
 /** A page with a heading, and a footer that shows the equivalent CLI command and the page's shortcuts. */
 export function Page({ title, note, actions, command, keys = [['g', 'go to']], children }) {
   const heading = useRef()
@@ -158,6 +172,7 @@ export function Page({ title, note, actions, command, keys = [['g', 'go to']], c
   useLayoutEffect(() => heading.current.focus({ preventScroll: true }), [])
   return html`
     <div class="head"><h1 tabindex="-1" ref=${heading}>${title}</h1>${note && html`<p class="muted">${note}</p>`}${actions}</div>
+    <${Failures} />
     ${children}
     <footer class="same">
       ${command && html`<${Command} text=${command} />`}

@@ -1,36 +1,26 @@
 // Lists of problems: all of them on the overview, and those of a stack or a service on its page.
 
-import { useEffect, useState } from './vendor/hooks.mjs'
-import { useView } from './live.js'
+import { ONCE, request, transientError, useLoad, useView } from './live.js'
 import { Age, State, html } from './parts.js'
 
 /** The number of problems whose stderr is shown. Each takes a request to an agent. */
 const WITH_STDERR = 5
 const LINES = 5
-const ATTEMPTS = 4
 
 export const rowsOf = view => [...view?.rows.entries() ?? []].sort(([a], [b]) => a - b).map(([, row]) => row)
 
 /** The conditions of services that match `filter`, including those that are too recent to be problems. */
 export const useConditions = filter => rowsOf(useView({ view: 'conditions', filter, rows: 500 }))
 
-/** Asks again if the agent has not answered in time. */
 async function stderrOf({ task_id: task, framework_id: framework }) {
-  for (let attempt = 1; ; attempt++) {
-    const response = await fetch(`/logs?${new URLSearchParams({ task, framework, stream: 'stderr', limit: LINES })}`)
-    const { lines, errors } = await response.json()
-    if (!errors?.length || attempt === ATTEMPTS) return lines.map(line => line.text).join('\n')
-  }
+  const { lines, errors } = await request(`/logs?${new URLSearchParams({ task, framework, stream: 'stderr', limit: LINES })}`)
+  if (errors.length > 0) throw transientError(errors[0])
+  return lines.map(line => line.text).join('\n')
 }
 
-/** Shows nothing if the agent does not respond, or if the user may not read the sandbox. */
+/** Shows nothing while the agent does not respond, or if the user may not read the sandbox. */
 function Stderr({ of }) {
-  const [text, set] = useState('')
-  useEffect(() => {
-    let isDone = false
-    stderrOf(of).catch(() => '').then(text => isDone || set(text))
-    return () => { isDone = true }
-  }, [of.task_id, of.framework_id])
+  const { reply: text } = useLoad(`${of.framework_id} ${of.task_id}`, () => stderrOf(of), { interval: ONCE, showsError: true })
   return text && html`<pre title="The end of stderr">${text}</pre>`
 }
 

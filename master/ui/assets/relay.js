@@ -1,25 +1,18 @@
 // Access to sandbox files. The master proxies these requests to the agent.
 
-import { messageOf, noResponse } from './actions/change.js'
+import { request } from './live.js'
 
 const address = (agent, what, parameters) =>
   `/relay/files/${encodeURIComponent(agent)}/${what}?${Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join('&')}`
 
-/** Throws the error message of the agent or the master. */
-async function request(agent, what, parameters) {
-  const response = await fetch(address(agent, what, parameters)).catch(noResponse)
-  if (!response.ok) throw new Error(messageOf(response, await response.text()))
-  return response.json()
-}
-
 export const download = (agent, path) => address(agent, 'download', { path })
 
 /** The files in a directory, sorted by name. */
-export const browse = (agent, path) => request(agent, 'browse', { path })
+export const browse = (agent, path) => request(address(agent, 'browse', { path }))
 
 /** Returns a file's size and up to 64 KiB of its content. */
 export async function read(agent, path, offset, length) {
-  const { read_file: { size, data = '' } } = await request(agent, 'read', { path, offset, ...length !== undefined && { length } })
+  const { read_file: { size, data = '' } } = await request(address(agent, 'read', { path, offset, ...length !== undefined && { length } }))
   return { size, data: Uint8Array.from(atob(data), byte => byte.charCodeAt(0)) }
 }
 

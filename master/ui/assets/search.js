@@ -1,7 +1,7 @@
 // The part of the global search that asks the schedulers. It is loaded on first use.
 
 import { EVER, linkTo, nameOfState, ownerOf, stateOf } from './queue/jobs.js'
-import { request } from './api.js'
+import { request } from './live.js'
 import { openService, openStack } from './work/stack.js'
 
 const ROWS = 20

@@ -1,12 +1,11 @@
 // Live resource usage of containers. The agent samples it on each request.
 
-import { useEffect, useRef, useState } from './vendor/hooks.mjs'
 import { usePermissions } from './actions/change.js'
+import { request, useLoad } from './live.js'
 
 const POLL_INTERVAL = 5000
 /** CPU usage needs two samples, so the second sample is taken early. */
 const SECOND_SAMPLE_DELAY = 1000
-const POINTS = 181
 
 const path = (agent, parameters) => `/relay/agents/${encodeURIComponent(agent)}/containers?${new URLSearchParams({ show_nested: true, ...parameters })}`
 
@@ -25,36 +24,22 @@ function measured(container, before) {
   }
 }
 
-/** Polls an agent's matching containers. `line` is the history of `sum` over the samples. Returns no data if the user is not authorized. */
-export function useContainers(agent, parameters, sum) {
-  const may = usePermissions()
-  // Team members may read their own executors, but not list all containers.
-  const isAuthorized = may('view_containers') && (parameters.executor_id || may('get_endpoints'))
-  const [state, set] = useState({ line: [] })
-  const latest = useRef()
-  latest.current = sum
-  const url = isAuthorized && agent && path(agent, parameters)
-  useEffect(() => {
-    if (!url) return set({ line: [] })
-    let timer
-    let isDone = false
-    let before = new Map()
-    const sample = async (next = POLL_INTERVAL) => {
-      const reply = document.hidden ? undefined : await fetch(url).catch(() => undefined)
-      const response = reply?.ok && await reply.json().catch(() => undefined)
-      if (isDone || reply?.status === 403) return
-      if (response) {
-        const containers = response.map(it => measured(it, before.get(it.container_id)))
-        before = new Map(response.map(it => [it.container_id, it]))
-        set(({ line }) => ({ containers, line: next === POLL_INTERVAL ? [...line, latest.current(containers)].slice(-POINTS) : [] }))
-      }
-      timer = setTimeout(sample, next)
-    }
-    sample(SECOND_SAMPLE_DELAY)
-    return () => { isDone = true; clearTimeout(timer) }
-  }, [url])
-  return state
-}
+/** Whether the user may list all containers of an agent. Team members may read only their own executors. */
+export const useCanListContainers = () => usePermissions()('view_containers', 'get_endpoints')
 
-/** The number of points in a plot, which grows from 1 to 3 to 15 minutes. */
-export const pointsFor = line => [12, 36, 180].find(points => line.length <= points + 1) ?? 180
+/** Polls an agent's matching containers. Returns `{ containers, error }`, or neither if the user is not authorized. */
+export function useContainers(agent, parameters) {
+  const may = usePermissions()
+  const canList = useCanListContainers()
+  const isAuthorized = parameters.executor_id ? may('view_containers') : canList
+  const url = isAuthorized && agent && path(agent, parameters)
+  const sample = async previous => {
+    const response = await request(url)
+    const readings = new Map(response.map(container => [container.container_id, container]))
+    const containers = response.map(container => measured(container, previous?.readings.get(container.container_id)))
+    return { readings, containers, isFirst: !previous }
+  }
+  const interval = reply => reply?.isFirst ? SECOND_SAMPLE_DELAY : POLL_INTERVAL
+  const { reply, error } = useLoad(url, sample, { interval, showsError: true })
+  return { containers: reply?.containers, error }
+}

@@ -1,4 +1,4 @@
-// Formatting of numbers and times.
+// Formatting and parsing of numbers and times.
 
 const count = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
 const short = new Intl.NumberFormat('en-US', { maximumFractionDigits: 1 })
@@ -15,6 +15,20 @@ const spans = [[86400, 'd'], [3600, 'h'], [60, 'min'], [1, 's']]
 export function span(secs) {
   const [size, unit] = spans.find(([size]) => secs >= (size === 1 ? 0 : size * 2 - (size === 60 ? 30 : 0))) ?? [1, 's']
   return `${Math.max(0, Math.round(secs / size))} ${unit}`
+}
+
+const UNIT_SECONDS = { ns: 1e-9, us: 1e-6, ms: 1e-3, s: 1, secs: 1, m: 60, min: 60, mins: 60, h: 3600, hrs: 3600, d: 86400, days: 86400, weeks: 604800 }
+
+/** "4h" or "1.5mins" → seconds. Accepts the same texts as the flags of the CLI, and throws otherwise. */
+export function parseDuration(text) {
+  const [, amount, unit] = /^(\d+\.?\d*|\.\d+)([a-z]+)$/.exec(text) ?? []
+  // `m` follows only whole numbers.
+  if (!Object.hasOwn(UNIT_SECONDS, unit) || unit === 'm' && amount.includes('.')) {
+    throw new Error(`'${text}' is not a duration: use 90s, 10min or 4h`)
+  }
+  const seconds = Number(amount) * UNIT_SECONDS[unit]
+  if (seconds * 1e9 >= 2 ** 63) throw new Error(`'${text}' is longer than 292 years`)
+  return seconds
 }
 
 /** Unix time → "14:02" or "14:02:11" */

@@ -26,7 +26,7 @@ after(async () => {
 })
 
 const pages = {
-  queue: ['#/jobs', page => page.locator('main').getByText(/number 1 in line.*expected/)],
+  queue: ['#/jobs', page => page.locator('main').getByText(/number 1 in the queue.*expected/)],
   sweep: ['#/jobs/1?task=7', page => page.getByText('loss 42')],
   'sweep-log': ['#/jobs/1/logs?search=LOSS+18', page => page.getByRole('listitem').filter({ hasText: /1_30.*loss 180/ })],
   timeline: ['#/jobs?tab=timeline', page => page.getByRole('link', { name: /^1_7 sweep.*failed/ })],
@@ -54,7 +54,7 @@ test('the log of a failed array task is two clicks from the overview, and other 
   await page.getByRole('link', { name: 'Jobs', exact: true }).click()
   await page.getByRole('link', { name: '1 sweep' }).click()
   await page.getByText('loss 42').waitFor()
-  await page.getByRole('link', { name: 'Task 12: completed' }).click()
+  await page.getByRole('link', { name: 'Task 12: succeeded' }).click()
   await page.getByText('loss 72').waitFor()
   await page.close()
 })
@@ -64,7 +64,7 @@ test('the search finds a pending job, and a task links to its job', async () => 
   await page.getByLabel('Search everything').fill('larg')
   await page.keyboard.press('Enter')
   await page.getByRole('heading', { name: 'Job 3: large' }).waitFor()
-  await page.locator('main').getByText('number 1 in line').waitFor()
+  await page.locator('main').getByText('number 1 in the queue').waitFor()
   await page.evaluate(() => { location.hash = '#/tasks?filter=name:train' })
   await page.getByRole('link', { name: 'train', exact: true }).first().click()
   await page.getByRole('link', { name: 'Files', exact: true }).waitFor()
@@ -74,12 +74,12 @@ test('the search finds a pending job, and a task links to its job', async () => 
   await page.close()
 })
 
-test('a large sweep zooms in, and can be cancelled', async () => {
+test('a large sweep zooms in, and can be stopped', async () => {
   const page = await open(browser, cluster, '#/jobs/4')
   await page.getByRole('link', { name: 'Tasks 2501 to 5000:' }).click()
   await page.getByRole('link', { name: 'Tasks 2501 to 2507:' }).click()
-  await page.getByRole('button', { name: 'Cancel…' }).click()
-  await page.getByRole('button', { name: 'Cancel job' }).click()
+  await page.getByRole('button', { name: 'Stop…' }).click()
+  await page.getByRole('button', { name: 'Stop job' }).click()
   await page.getByRole('link', { name: 'Task 2503: cancelled' }).waitFor()
   assert.deepEqual(page.complaints, [])
 })

@@ -1,12 +1,14 @@
 // Bulk actions on agents.
 
 import { useState } from '../vendor/hooks.mjs'
-import { html, quoted } from '../parts.js'
-import { listed, number, plural } from '../words.js'
-import { isDeactivated, seconds } from './agent.js'
-import { Change, call, usePermissions } from './change.js'
+import { useView } from '../live.js'
+import { html } from '../parts.js'
+import { number } from '../words.js'
+import { AgentChanges, nameOf } from './agent.js'
+import { usePermissions } from './change.js'
 
-const nameOf = row => row.host ?? row.id
+/** The number of IDs that fit in a filter. */
+const WATCHED_MAX = 50
 
 /** Tracks the selected agents. Returns the checkbox column and the action buttons. */
 export function useSelection() {
@@ -23,29 +25,14 @@ export function useSelection() {
 }
 
 function Buttons({ rows, none }) {
-  const may = usePermissions()
-  const all = plural(rows.length, 'agent')
-  const tasks = rows.reduce((sum, row) => sum + row.tasks, 0)
-  const names = rows.map(nameOf)
-  const deactivatedCount = rows.filter(isDeactivated).length
-  /** Sends the call for each agent, and reports the calls that failed. */
-  const each = (type, done) => async values => {
-    const part = type === 'DRAIN_AGENT' && values.grace ? { max_grace_period: { seconds: Math.round(seconds(values.grace)), nanos: 0 } } : {}
-    const errors = (await Promise.all(rows.map(row => call(type, { agent_id: { value: row.id }, ...part }).then(() => undefined, ({ message }) => `${nameOf(row)}: ${message}`)))).filter(Boolean)
-    if (errors.length > 0) throw new Error(errors.join('; '))
-    none()
-    return `${all} ${rows.length === 1 ? 'is' : 'are'} ${done}.`
-  }
-  const command = verb => ({ grace } = {}) => `mesos agents ${verb} ${names.map(quoted).join(' ')}${verb === 'drain' && grace ? ` --grace=${quoted(grace)}` : ''}`
-  const shown = listed(names, 6)
+  // The buttons follow the current states, not those at the time of selection.
+  const ids = rows.slice(0, WATCHED_MAX).map(row => `=${row.id}`)
+  const watched = useView({ view: 'agents', filter: `id:${ids.join()}`, rows: WATCHED_MAX })
+  const current = [...watched?.rows.values() ?? []]
+  const agents = rows.map(row => current.find(agent => agent.id === row.id) ?? row)
   return html`<div class="actions end">
     <span class="muted">${number(rows.length)} selected</span>
-    ${deactivatedCount === 0 && may('drain_agents') && html`<${Change} button="Drain" title="Drain ${all}?" confirmText=${tasks > 0 && (rows.length > 3 ? all : names.join(' '))} run=${each('DRAIN_AGENT', 'draining')}
-      fields=${[{ name: 'grace', label: 'Maximum grace period', hint: 'as requested by each task' }]} describe=${() => `${shown}: ${plural(tasks, 'task')} will be killed, and no new tasks will start. Services move to other agents first.`} command=${command('drain')} />`}
-    ${deactivatedCount === 0 && may('deactivate_agents') && html`<${Change} button="Deactivate" title="Deactivate ${all}?" run=${each('DEACTIVATE_AGENT', 'deactivated')}
-      describe=${() => `${shown}: no new tasks will start. Running tasks keep running.`} command=${command('deactivate')} />`}
-    ${deactivatedCount === rows.length && may('reactivate_agents') && html`<${Change} button="Reactivate" title="Reactivate ${all}?" run=${each('REACTIVATE_AGENT', 'reactivated')}
-      describe=${() => `${shown}: new tasks can start again.`} command=${command('reactivate')} />`}
+    <${AgentChanges} agents=${agents} onDone=${none} />
     <button class="plain" onClick=${none}>Clear selection</button>
   </div>`
 }

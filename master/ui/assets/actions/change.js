@@ -2,62 +2,37 @@
 
 import { render } from '../vendor/preact.mjs'
 import { useEffect, useLayoutEffect, useRef, useState } from '../vendor/hooks.mjs'
-import { account } from '../live.js'
+import { query } from '../api.js'
+import { ONCE, request, useConnection, useLoad } from '../live.js'
 import { Command, html } from '../parts.js'
-
-/** The error that a failed response stands for. A bare status line tells the user nothing. */
-export function messageOf({ status, statusText }, text) {
-  if (status === 401) return 'You are not signed in, or your session has expired. Reload the page to sign in.'
-  if (status === 403 && /^(403 Forbidden\.?)?$/.test(text.trim())) return 'You are not authorized to do this.'
-  return text.trim() || `${status} ${statusText}`
-}
-
-/** Replaces the error of a failed `fetch`, whose text differs between browsers. */
-export function noResponse() {
-  throw new Error('The master did not respond.')
-}
 
 /** Calls the operator API. Throws the master's error message. */
 export function call(type, part) {
-  return send('POST', '/api/v1', { type, ...part && { [type.toLowerCase()]: part } })
+  return request('/api/v1', 'POST', { type, ...part && { [type.toLowerCase()]: part } })
 }
 
-/** Sends JSON to the master. Throws its error message. */
-export async function send(method, path, body) {
-  const response = await fetch(path, {
-    method,
-    headers: { 'Content-Type': 'application/json', Accept: 'application/json' },
-    body: JSON.stringify(body),
-  }).catch(noResponse)
-  const text = await response.text()
-  if (!response.ok) throw new Error(messageOf(response, text))
-  // The body of a 202 response may describe what is still pending.
-  return text && response.status !== 202 ? JSON.parse(text) : undefined
-}
+/** Returns the rows of a view that match `filter` now, and their number in `matching`. */
+export const loadRows = (view, filter) => request(`/views/${view}?${query({ filter, rows: 1000 })}`)
 
 // ---- Permissions
 
-let cachedPermissions
-async function fetchPermissions() {
-  const { closed, principal } = await account
-  // The request would trigger the browser's own password prompt.
-  if (closed.includes('readwrite') && !principal) return { actions: [] }
-  return (await fetch('/authorized')).json()
-}
-/** Fetches the permissions once. After a failure, the next page retries. */
-const permissions = () => cachedPermissions ??= fetchPermissions().catch(() => {
-  cachedPermissions = undefined
-  return { actions: [] }
-})
-
-/** The client's principal, if it is authenticated. */
-export const principal = async () => (await permissions()).principal
-
-/** Returns a predicate that checks actions by their names in `--acls`. It denies everything until the master has responded. */
+/** Returns a predicate: whether the user may perform actions on some object. Actions have their names in `--acls`. */
 export function usePermissions() {
-  const [actions, set] = useState([])
-  useEffect(() => { permissions().then(({ actions }) => set(actions)) }, [])
+  const actions = useConnection().permissions?.actions ?? []
   return (...all) => all.every(action => actions.includes(action))
+}
+
+/** Whether the master grants each of `needs`, which are `{ action, object, role }`. Undefined until that is known. */
+export function useIsAuthorized(needs) {
+  const { permissions } = useConnection()
+  const isPossible = needs?.every(({ action }) => permissions?.actions.includes(action))
+  const ask = async () => {
+    const answers = await Promise.all(needs.map(need => request(`/authorized?${query(need)}`)))
+    return answers.every(answer => answer.authorized)
+  }
+  const { reply } = useLoad(isPossible && JSON.stringify(needs), ask, { interval: ONCE })
+  if (!permissions || !needs) return undefined
+  return isPossible && reply
 }
 
 // ---- Toasts
@@ -84,63 +59,144 @@ export function toast(text, undo) {
 
 // ---- Confirmation dialogs
 
-/**
- * A button that opens a dialog.
- *
- * - `fields`: the form's inputs: `{ name, label, value, hint, type, required }`; the type `area` is a textarea
- * - `describe`, `command`: functions from the field values to a description and to the equivalent CLI command
- * - `warning`: a data loss warning, shown above the fields
- * - `preview`: the effect of the current values, shown below the fields. Not while the action runs, which changes that effect
- * - `confirmText`: the name that the user must type to confirm
- * - `does`: the label of the submit button, if it differs from `button`
- * - `run`: performs the action, and returns the toast's text or `[text, undo]`
- * - `isFinal`: the action is irreversible
- */
-export function Change({ plain, isFinal, ...change }) {
-  // Capture the props on click, because a live update may put another row in this position.
-  const [opened, open] = useState()
-  return html`<button class=${plain ? 'plain' : isFinal ? 'danger' : ''} onClick=${() => open(change)}>${change.button}…</button>
-    ${opened && html`<${Dialog} ...${opened} close=${() => open()} />`}`
+/** The milliseconds without typing after which a plan is loaded. */
+const TYPING_PAUSE = 300
+const OUTDATED = 'Nothing was changed, because the cluster has changed meanwhile. Check the new plan, and confirm again.'
+
+/** Opens a dialog outside the page, so that no update of the page closes it or changes what it sends. */
+function openDialog(change) {
+  const root = document.body.appendChild(Object.assign(document.createElement('div'), { className: 'floating' }))
+  const close = () => {
+    removeEventListener('hashchange', close)
+    render(null, root)
+    root.remove()
+  }
+  addEventListener('hashchange', close)
+  render(html`<${Dialog} ...${change} close=${close} />`, root)
 }
 
-function Dialog({ button, does = button, title, fields = [], describe, warning, preview, command, confirmText, run, close }) {
+/**
+ * A button that opens a dialog. The dialog keeps the props that the button had when it was clicked.
+ *
+ * - `needs`: the permissions without which there is no button, as for `useIsAuthorized`
+ * - `fields`: the form's inputs: `{ name, label, value, hint, type, required }`; the type `area` is a textarea
+ * - `describe(values)`: the text above the fields
+ * - `plan(values)`: asks the server what the action would do. Throws if the action would fail
+ * - `terms(plan)`: the list of what the user agrees to, by default the whole plan. The plan is loaded again on
+ *   confirmation, and the action runs only if that plan has no new term
+ * - `preview(plan, values)`: shows the plan below the fields
+ * - `command(values, plan)`: the equivalent CLI command
+ * - `confirmText`: the name that the user must type to confirm, or a function from the plan to it
+ * - `does`: the label of the submit button, if it differs from `button`
+ * - `run(values, plan)`: performs the action with the plan that was shown, and returns the toast's text or `[text, undo]`
+ * - `isFinal`: the action is irreversible
+ */
+export function Change({ plain, isFinal, needs, ...change }) {
+  const isAuthorized = useIsAuthorized(needs)
+  if (needs && !isAuthorized) return
+  return html`<button class=${plain ? 'plain' : isFinal ? 'danger' : ''} onClick=${() => openDialog(change)}>${change.button}…</button>`
+}
+
+/** Loads the plan for `values` when the user pauses. `isCurrent` is false while `plan` is that of earlier values. */
+function usePlan(load, values) {
+  const [settled, settle] = useState(values)
+  const [version, setVersion] = useState(0)
+  const reload = () => setVersion(version => version + 1)
+  useEffect(() => {
+    if (settled === values) return
+    const timer = setTimeout(() => {
+      settle(values)
+      reload()
+    }, TYPING_PAUSE)
+    return () => clearTimeout(timer)
+  }, [values])
+  const loadPlan = async () => ({ version, plan: await load(settled) })
+  const { reply, error } = useLoad(load && 'plan', loadPlan, { interval: ONCE, version, showsError: true })
+  const isSettled = settled === values
+  return { plan: reply?.plan, isCurrent: isSettled && reply?.version === version, error: isSettled ? error : undefined, reload }
+}
+
+function Field({ field: { name, label, hint, type = 'text', required, options }, value, isFirst, set }) {
+  let input
+  if (options) {
+    input = html`<select value=${value} onChange=${event => set(event.target.value)}>${options.map(option => html`<option value=${option}>${option}</option>`)}</select>`
+  } else if (type === 'area') {
+    input = html`<textarea name=${name} rows="16" spellcheck=${false} autofocus=${isFirst} value=${value} onInput=${event => set(event.target.value)} />`
+  } else if (type === 'checkbox') {
+    input = html`<input name=${name} type="checkbox" checked=${value} onInput=${event => set(event.target.checked)} />`
+  } else {
+    input = html`<input name=${name} type=${type} min=${type === 'number' ? 0 : undefined} placeholder=${hint} required=${required}
+      autocomplete="off" autocapitalize="off" autofocus=${isFirst} value=${value} onInput=${event => set(event.target.value)} />`
+  }
+  return html`<label class=${type === 'checkbox' ? 'check' : ''}><span>${label}</span>${input}</label>`
+}
+
+function Confirmation({ text, typed, type, takesFocus }) {
+  const input = useRef()
+  // It may appear with the plan, which is too late for `autofocus`.
+  useEffect(() => { if (takesFocus) input.current.focus() }, [])
+  return html`<label><span>To confirm, type <b>${text}</b></span>
+    <input ref=${input} name="kills" autocomplete="off" autocapitalize="off" value=${typed} onInput=${event => type(event.target.value)} /></label>`
+}
+
+const wholePlan = plan => [JSON.stringify(plan)]
+
+function Dialog({ button, does = button, title, fields = [], describe, plan: loadPlan, terms = wholePlan, preview, command, confirmText, run, close }) {
   const dialog = useRef()
-  const [values, set] = useState(Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])))
+  const [values, setValues] = useState(() => Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])))
   const [typed, type] = useState('')
-  const [error, setError] = useState()
+  const [failure, setFailure] = useState()
   const [isBusy, setBusy] = useState(false)
+  const isComplete = values => fields.every(({ name, required }) => !required || values[name] !== '')
+  const loadIfComplete = values => isComplete(values) ? loadPlan(values) : undefined
+  const { plan, isCurrent, error, reload } = usePlan(loadPlan && loadIfComplete, values)
+  const message = failure ?? error?.message
   useLayoutEffect(() => dialog.current.showModal(), [])
-  useLayoutEffect(() => { if (error) dialog.current.scrollTop = dialog.current.scrollHeight }, [error])
+  useLayoutEffect(() => { if (message) dialog.current.scrollTop = dialog.current.scrollHeight }, [message])
+
+  const set = name => value => {
+    setFailure()
+    setValues(values => ({ ...values, [name]: value }))
+  }
+  const checkPlan = async () => {
+    const agreed = terms(plan)
+    const required = terms(await loadPlan(values))
+    if (!required.every(term => agreed.includes(term))) throw new Error(OUTDATED)
+  }
   const submit = async event => {
     event.preventDefault()
     setBusy(true)
-    setError()
+    setFailure()
+    let isSent = false
     try {
-      const [text, undo] = [await run(values)].flat()
+      if (loadPlan) await checkPlan()
+      isSent = true
+      const [text, undo] = [await run(values, plan)].flat()
       dialog.current?.close()
       toast(text, undo)
-    } catch ({ message }) {
-      setError(message)
+    } catch (error) {
+      const isUncertain = isSent && error.isTransient
+      setFailure(isUncertain ? `${error.message} The change may have been applied.` : error.message)
       setBusy(false)
+      reload()
     }
   }
+
+  const nameToType = typeof confirmText === 'function' ? plan && confirmText(plan) : confirmText
+  const isPlanned = !loadPlan || isCurrent && plan !== undefined
+  const isConfirmed = !nameToType || typed === nameToType
   return html`<dialog ref=${dialog} aria-label=${title} onClose=${close}>
     <form onSubmit=${submit}>
       <h2>${title}</h2>
       ${describe && html`<p>${describe(values)}</p>`}
-      ${warning?.()}
-      ${fields.map(({ name, label, hint, type = 'text', required, options }, n) => html`<label class=${type === 'checkbox' ? 'check' : ''}><span>${label}</span>
-        ${options ? html`<select value=${values[name]} onChange=${event => set({ ...values, [name]: event.target.value })}>${options.map(it => html`<option value=${it}>${it}</option>`)}</select>`
-          : type === 'area' ? html`<textarea name=${name} rows="16" spellcheck=${false} autofocus=${n === 0} value=${values[name]} onInput=${event => set({ ...values, [name]: event.target.value })} />`
-          : html`<input name=${name} type=${type} min=${type === 'number' ? 0 : undefined} placeholder=${hint} required=${required} autocomplete="off" autocapitalize="off" autofocus=${n === 0} value=${type === 'checkbox' ? undefined : values[name]} checked=${values[name] === true}
-          onInput=${({ target }) => set({ ...values, [name]: type === 'checkbox' ? target.checked : target.value })} />`}</label>`)}
-      ${confirmText && html`<label><span>To confirm, type <b>${confirmText}</b></span> <input name="kills" autocomplete="off" autocapitalize="off" autofocus=${fields.length === 0} value=${typed} onInput=${event => type(event.target.value)} /></label>`}
-      ${!isBusy && preview?.(values)}
-      ${command && html`<${Command} text=${command(values)} />`}
-      ${error && html`<p class="bad refused" role="alert">${error}</p>`}
+      ${fields.map((field, n) => html`<${Field} field=${field} value=${values[field.name]} isFirst=${n === 0} set=${set(field.name)} />`)}
+      ${plan && preview && html`<div class="plan" aria-busy=${!isCurrent}>${preview(plan, values)}</div>`}
+      ${nameToType && html`<${Confirmation} text=${nameToType} typed=${typed} type=${type} takesFocus=${fields.length === 0} />`}
+      ${command && html`<${Command} text=${command(values, plan)} />`}
+      ${message && html`<p class="bad refused" role="alert">${message}</p>`}
       <div class="actions">
         <button type="button" onClick=${() => dialog.current.close()}>${does.startsWith('Cancel') ? 'Back' : 'Cancel'}</button>
-        <button class=${confirmText ? 'danger' : 'main'} disabled=${isBusy || confirmText && typed !== confirmText}>${does}</button>
+        <button class=${nameToType ? 'danger' : 'main'} disabled=${isBusy || !isPlanned || !isConfirmed}>${does}</button>
       </div>
     </form>
   </dialog>`

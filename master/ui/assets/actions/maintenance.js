@@ -1,9 +1,9 @@
 // Maintenance actions. The API only replaces the whole schedule, so changing one machine's window is a read-modify-write.
 
 import { html, quoted } from '../parts.js'
-import { day } from '../words.js'
-import { AffectedTasks, seconds } from './agent.js'
-import { Change, call, usePermissions } from './change.js'
+import { day, parseDuration } from '../words.js'
+import { ipOf, killsTasks, loadTasks } from './agent.js'
+import { Change, call, loadRows, usePermissions } from './change.js'
 
 const isSame = (one, other) => one.hostname === other.hostname && one.ip === other.ip
 
@@ -17,10 +17,10 @@ async function reschedule(machines, added = []) {
 /** Resolves agent hostnames to machine IDs. */
 async function machinesOf(hosts) {
   return Promise.all(hosts.map(async host => {
-    const response = await fetch(`/views/agents?filter=${encodeURIComponent(`host:"${host}"`)}`)
-    const found = (await response.json()).rows?.find(row => row.host === host && row.address)
+    const { rows } = await loadRows('agents', `host:"=${host}"`)
+    const found = rows.find(row => row.address)
     if (!found) throw new Error(`No agent runs on '${host}'`)
-    return { hostname: host, ip: found.address.slice(0, found.address.lastIndexOf(':')).replace(/[[\]]/g, '') }
+    return { hostname: host, ip: ipOf(found) }
   }))
 }
 
@@ -33,13 +33,13 @@ export function Schedule({ host = '' }) {
   const run = async ({ hosts, from, long }) => {
     const machines = await machinesOf(hostsOf(hosts))
     const begins = new Date(from).getTime()
-    const unavailability = { start: { nanoseconds: begins * 1e6 }, ...long && { duration: { nanoseconds: seconds(long) * 1e9 } } }
+    const unavailability = { start: { nanoseconds: begins * 1e6 }, ...long && { duration: { nanoseconds: Math.round(parseDuration(long) * 1e9) } } }
     await reschedule(machines, [{ machine_ids: machines, unavailability }])
     return `${hostsOf(hosts).join(', ')}: maintenance from ${day(begins / 1000)}.`
   }
   return may('update_maintenance_schedules') && html`<${Change} button=${host ? 'Maintenance' : 'Schedule'} does="Schedule" title="Schedule maintenance" run=${run}
     fields=${[{ name: 'hosts', label: 'Hosts', hint: 'a71 a72', value: host, required: true }, { name: 'from', label: 'From', type: 'datetime-local', value: local(new Date()), required: true },
-      { name: 'long', label: 'Duration', hint: 'indefinite', value: '2hrs' }]}
+      { name: 'long', label: 'Duration', hint: 'indefinite', value: '2h' }]}
     describe=${() => 'Frameworks are asked to vacate these machines by then. Services move 5 minutes earlier. Other tasks keep running until the maintenance is started.'}
     command=${({ hosts, from, long }) => `mesos admin maintenance schedule ${hostsOf(hosts).map(quoted).join(' ') || 'HOST'} --from ${quoted(new Date(from || 0).toISOString().slice(0, 16).replace('T', ' '))}${long && ` --for ${quoted(long)}`}`} />`
 }
@@ -59,12 +59,13 @@ export function MachineActions({ row }) {
   }
   const cancel = async () => {
     await reschedule([machine])
-    return `Maintenance of ${name} canceled.`
+    return `Maintenance of ${name} cancelled.`
   }
   return row.state === 'down'
     ? may('stop_maintenances') && html`<${Change} plain button="Stop" does="Bring up" title="Bring ${name} back up?" run=${stop} describe=${() => 'The machine will be removed from the schedule, and its agent may register again.'}
         command=${() => `mesos admin maintenance stop ${quoted(name)}`} />`
     : html`${may('start_maintenances') && html`<${Change} plain button="Start" does="Take down" title="Take ${name} down?" confirmText=${name} run=${start}
-        describe=${() => html`Its agent will be shut down. <${AffectedTasks} filter=${`agent:${quoted(name)}`} what="will be killed." />`} command=${() => `mesos admin maintenance start ${quoted(name)}`} />`}
+        describe=${() => 'Its agent will be shut down at once, without waiting for services to move.'}
+        plan=${() => loadTasks([`agent:"=${name}"`])} ...${killsTasks('will be killed')} command=${() => `mesos admin maintenance start ${quoted(name)} --grace=0s`} />`}
       ${may('update_maintenance_schedules') && html`<${Change} plain button="Cancel" does="Cancel maintenance" title="Cancel maintenance of ${name}?" run=${cancel} command=${() => `mesos admin maintenance cancel ${quoted(name)}`} />`}`
 }

@@ -1,10 +1,10 @@
 // An agent's resources by role, with actions on reservations and persistent volumes.
 
 import { useState } from '../vendor/hooks.mjs'
-import { useDocument } from '../live.js'
+import { ONCE, useApi, useConnection } from '../live.js'
 import { html, quoted } from '../parts.js'
 import { number } from '../words.js'
-import { Change, call, principal, usePermissions } from './change.js'
+import { Change, call, usePermissions } from './change.js'
 
 const NAMES = ['cpus', 'mem', 'disk', 'gpus']
 
@@ -12,7 +12,7 @@ const NAMES = ['cpus', 'mem', 'disk', 'gpus']
 export function parse(text) {
   return text.split(';').map(part => part.trim()).filter(Boolean).map(part => {
     const [, name, value] = /^([\w.-]+)\s*:\s*([\d.]+)$/.exec(part) ?? []
-    if (!name) throw new Error(`'${part}' is not a resource amount: use cpus:8;mem:16384`)
+    if (!name || Number.isNaN(Number(value))) throw new Error(`'${part}' is not a resource amount: use cpus:8;mem:16384`)
     return { name, type: 'SCALAR', scalar: { value: Number(value) } }
   })
 }
@@ -34,15 +34,11 @@ async function applyOperation(agent, type, part) {
   throw new Error('The operation is still pending. The agent will confirm it when it reconnects.')
 }
 
-const principalField = async () => {
-  const name = await principal()
-  return name ? { principal: name } : {}
-}
-
 export function Resources({ id, name, version }) {
   const may = usePermissions()
+  const principal = useConnection().permissions?.principal ?? undefined
   const [n, changed] = useState(0)
-  const agent = useDocument(`/slaves?slave_id=${encodeURIComponent(id)}`, `${version} ${n}`)?.slaves?.[0]
+  const agent = useApi(`/slaves?slave_id=${encodeURIComponent(id)}`, { interval: ONCE, version: `${version} ${n}` }).reply?.slaves[0]
   if (!agent) return
   const roles = [['unreserved', agent.unreserved_resources], ...Object.entries(agent.reserved_resources)]
   const all = Object.entries(agent.reserved_resources_full).flatMap(([role, resources]) => resources.map(resource => [role, plain(resource)]))
@@ -54,7 +50,7 @@ export function Resources({ id, name, version }) {
   }
   const at = quoted(name)
   const reserve = async ({ role, amounts }) => {
-    const reservations = [{ type: 'DYNAMIC', role, ...await principalField() }]
+    const reservations = [{ type: 'DYNAMIC', role, principal }]
     return change('RESERVE_RESOURCES', { resources: parse(amounts).map(it => ({ ...it, reservations })) }, `${amounts} on ${name} reserved for ${role}.`)
   }
   const unreserve = role => async ({ amounts }) => {
@@ -67,10 +63,15 @@ export function Resources({ id, name, version }) {
   }
   const free = role => all.filter(([of, resource]) => of === role && isDynamic(resource) && !resource.disk && resource.scalar)
     .map(([, { name, scalar }]) => `${name}:${scalar.value}`).join(';')
+  const needsToUnreserve = role => {
+    const reserved = all.filter(([of, resource]) => of === role && isDynamic(resource) && !resource.disk)
+    const reservers = new Set(reserved.map(([, resource]) => resource.reservations.at(-1).principal))
+    return [...reservers].map(object => ({ action: 'unreserve_resources', object, role }))
+  }
   const disks = all.filter(([, resource]) => resource.name === 'disk' && !resource.disk)
   const create = async ({ role, volume, size, path }) => {
     const [, disk] = disks.find(([of]) => of === role)
-    const made = { ...disk, scalar: { value: Number(size) }, disk: { persistence: { id: volume, ...await principalField() }, volume: { mode: 'RW', container_path: path } } }
+    const made = { ...disk, scalar: { value: Number(size) }, disk: { persistence: { id: volume, principal }, volume: { mode: 'RW', container_path: path } } }
     return change('CREATE_VOLUMES', { volumes: [made] }, `Volume ${volume} created.`)
   }
   const resize = volume => ({ size }) => {
@@ -95,7 +96,7 @@ export function Resources({ id, name, version }) {
       <div class="scroll"><table>
         <thead><tr><th scope="col">Reservation</th>${['CPUs', 'Mem, MB', 'Disk, MB', 'GPUs'].map(name => html`<th scope="col" class="n">${name}</th>`)}<th scope="col" class="rest wide">Ports</th><td></td></tr></thead>
         <tbody>${roles.map(([role, of], n) => html`<tr><th scope="row">${role}</th>${NAMES.map(name => html`<td class="n">${number(of[name] ?? 0)}</td>`)}<td class="rest wide muted">${ports(of)}</td>
-          <td class="n">${n > 0 && free(role) && may('unreserve_resources') && html`<${Change} plain button="Unreserve" title="Unreserve resources of ${role}?" run=${unreserve(role)}
+          <td class="n">${n > 0 && free(role) && html`<${Change} plain needs=${needsToUnreserve(role)} button="Unreserve" title="Unreserve resources of ${role}?" run=${unreserve(role)}
             fields=${[{ name: 'amounts', label: 'Resources', value: free(role), required: true }]} describe=${() => `All roles can use the resources again. Running tasks of ${role} keep their resources until they terminate.`}
             command=${({ amounts }) => `mesos reservations remove ${at} ${quoted(amounts)} --role ${quoted(role)}`} />`}</td></tr>`)}</tbody>
       </table></div>
@@ -105,11 +106,12 @@ export function Resources({ id, name, version }) {
       <tbody>${volumes.map(([role, volume]) => {
         const id = volumeOf(volume)
         return html`<tr key=${id}><th scope="row" class="says">${id}</th><td>${role}</td><td class="n">${number(volume.scalar.value)}</td><td class="rest wide muted">${volume.disk.volume?.container_path}</td>
-          <td class="n wraps">${may('resize_volumes') && html`<${Change} plain button="Resize" title="Resize volume ${id}" run=${resize(volume)}
+          <td class="n wraps"><${Change} plain needs=${[{ action: 'resize_volumes', object: role }]} button="Resize" title="Resize volume ${id}" run=${resize(volume)}
               fields=${[{ name: 'size', label: 'Size, MB', type: 'number', value: volume.scalar.value, required: true }]}
-              command=${({ size }) => `mesos volumes ${size >= volume.scalar.value ? 'grow' : 'shrink'} ${at} ${quoted(id)} ${Math.abs(size - volume.scalar.value)}`} />`}
-            ${may('destroy_volumes') && html`<${Change} plain button="Destroy" title="Destroy volume ${id}?" confirmText=${id} describe=${() => `The volume's data on ${name} will be deleted.`}
-              run=${() => change('DESTROY_VOLUMES', { volumes: [volume] }, `Volume ${id} destroyed.`)} command=${() => `mesos volumes destroy ${at} ${quoted(id)}`} />`}</td></tr>`
+              command=${({ size }) => `mesos volumes ${size >= volume.scalar.value ? 'grow' : 'shrink'} ${at} ${quoted(id)} ${Math.abs(size - volume.scalar.value)}`} />
+            <${Change} plain needs=${[{ action: 'destroy_volumes', object: volume.disk.persistence.principal, role }]} button="Destroy"
+              title="Destroy volume ${id}?" confirmText=${id} describe=${() => `The volume's data on ${name} will be deleted.`}
+              run=${() => change('DESTROY_VOLUMES', { volumes: [volume] }, `Volume ${id} destroyed.`)} command=${() => `mesos volumes destroy ${at} ${quoted(id)}`} /></td></tr>`
       })}</tbody>
     </table></div></section>`}`
 }

@@ -13,10 +13,10 @@ const use = (name, title, kind, by = 1) => ({
 
 const openAgent = row => address(`agents/${row.id}`)
 
-const columns = [
+const columns = isOperator => [
   { title: 'Host', head: true, sort: 'host', cell: row => html`<a href=${openAgent(row)}>${row.host ?? row.id}</a>` },
   { title: 'State', sort: 'state', cell: row => html`<${State} of=${row.state} />` },
-  { title: 'Tasks', sort: '-tasks', class: 'n', cell: row => number(row.tasks) },
+  { title: isOperator ? 'Tasks' : 'Your tasks', sort: '-tasks', class: 'n', cell: row => number(row.tasks) },
   use('cpus', 'CPUs', ''),
   use('mem', 'Mem, GB', 'wide', 1000),
   use('disk', 'Disk, GB', 'wide', 1000),
@@ -28,7 +28,7 @@ const legend = isOperator => html`<p class="muted end legend"><span class="key u
 
 export default function Agents({ isOperator }) {
   const picked = useSelection()
-  return html`<${ListPage} view="agents" title="Agents" one="agent" columns=${[...picked.columns, ...columns]} order="host" open=${openAgent} keyLinks=${{ l: row => `${openAgent(row)}/log` }}
+  return html`<${ListPage} view="agents" title="Agents" one="agent" columns=${[...picked.columns, ...columns(isOperator)]} order="host" open=${openAgent} keyLinks=${{ l: row => `${openAgent(row)}/log` }}
     actions=${picked.buttons || legend(isOperator)} placeholder="state:active rack:r7" keys=${[['l', 'log'], ['.', 'actions']]}
     empty=${html`<${NoAgents} />`} />`
 }

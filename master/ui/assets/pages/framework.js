@@ -1,14 +1,16 @@
 // Framework detail page: tasks, offers, and why the framework gets no offers.
 
 import { useState } from '../vendor/hooks.mjs'
-import { useDocument, useView } from '../live.js'
-import { Age, Bar, Empty, Facts, TimeLeft, Page, State, Tabs, address, html, quoted, useKey, useNow } from '../parts.js'
+import { ONCE, useApi, useView } from '../live.js'
+import { Age, Bar, Empty, Facts, TimeLeft, Page, State, Tabs, address, html, quoted, useKey } from '../parts.js'
 import { List } from '../list.js'
 import { Teardown } from '../actions/framework.js'
 import { RoleChange } from '../actions/role.js'
 import { columns as taskColumns, taskList } from './tasks.js'
 import { columns as offerColumns } from './offers.js'
 import { clock, number, percent } from '../words.js'
+
+const POLL_INTERVAL = 5000
 
 /** A button that edits the role that blocks offers. */
 function Remedy({ role }) {
@@ -17,11 +19,10 @@ function Remedy({ role }) {
 }
 
 function Why({ id, name, row }) {
-  const now = useNow()
   const [agent, ask] = useState('')
-  const why = useDocument(`/views/why?of=${id}`, now)
-  const one = useDocument(`/views/why?of=${id}&on=${encodeURIComponent(agent)}`, agent)
-  if (!why || why.error) return why && html`<${Empty} title="No explanation is available.">${why.error}<//>`
+  const { reply: why, error } = useApi(`/views/why?of=${id}`, { interval: POLL_INTERVAL, showsError: true })
+  const { reply: one, error: agentError } = useApi(agent && `/views/why?of=${id}&on=${encodeURIComponent(agent)}`, { interval: ONCE, showsError: true })
+  if (!why) return error && html`<${Empty} title="No explanation is available.">${error.message}<//>`
   return html`
     <section>
       <h2>${why.answer}</h2>
@@ -44,7 +45,8 @@ function Why({ id, name, row }) {
       <div class="stack">
         <section><h2>Check a specific agent</h2>
           <search class="field filter icon i-search"><input type="search" aria-label="Agent" placeholder="host or ID" value=${agent} onChange=${event => ask(event.target.value)} /></search>
-          ${agent && one && html`<p>${one.error ?? `${name}: ${one.reasons[0]?.because ?? one.answer}${one.reasons[0]?.detail ? `, ${one.reasons[0].detail}` : ''}`}</p>`}</section>
+          ${agentError && html`<p>${agentError.message}</p>`}
+          ${one && html`<p>${name}: ${one.reasons[0]?.because ?? one.answer}${one.reasons[0]?.detail && `, ${one.reasons[0].detail}`}</p>`}</section>
         <section><h2>Outstanding offers</h2>
           <p class="empty"><b>${row.offers ? `${name} has ${number(row.offers)}.` : `${name} has no offers.`}</b> ${row.offered && html`The last offer was <${Age} at=${row.offered} /> ago.`}</p></section>
       </div>
@@ -69,7 +71,7 @@ export default function Framework({ path: [, id, tab = 'tasks'] }) {
   const tabs = [['Tasks', `frameworks/${id}`], ['Offers', `frameworks/${id}/offers`], ['Why no offers', `frameworks/${id}/why`]]
   const at = { tasks: 'Tasks', offers: 'Offers', why: 'Why no offers' }[tab]
   return html`<${Page} title=${name} note=${html`<${State} of=${row.state} /> for <${Age} at=${row.since} />`} keys=${[['w', 'why']]}
-      actions=${row.state !== 'ended' && html`<div class="actions end"><${Teardown} id=${id} name=${name} /></div>`}
+      actions=${row.state !== 'ended' && html`<div class="actions end"><${Teardown} framework=${row} /></div>`}
       command=${tab === 'why' ? `mesos why ${quoted(name)}` : `mesos ${tab} framework_id:${id}`}>
     <${Facts} of=${[['Tasks', html`<${States} id=${id} />`], ['Failover timeout expires', row.ends && html`in <${TimeLeft} until=${row.ends} />, at ${clock(row.ends)}`], ['Roles', row.roles.join(', ')], ['User', row.user], ['Principal', row.principal], ['Host', row.host], ['CPUs', number(row.cpus)], ['Mem, MB', number(row.mem)],
       ['Share', percent(row.share)], ['Web UI', /^https?:/.test(row.url) && html`<a href=${row.url} rel="noreferrer">${row.url}</a>`], ['ID', row.id]]} />

@@ -1,19 +1,20 @@
 // A job of the batch queue: its request, the tasks of a sweep, and the result, files and log of the job or of one task.
 
-import { useEffect, useState } from '../vendor/hooks.mjs'
 import { JobActions } from '../actions/job.js'
-import { poll } from '../live.js'
+import { ONCE, request, useLoad } from '../live.js'
 import { Empty, Facts, Page, Tabs, address, html, useAddress } from '../parts.js'
 import { Downloads, useArchives } from '../queue/files.js'
 import { Grid } from '../queue/grid.js'
 import { EVER, FAILURES, JobState, STATES, isActive, linkTo, nameOfState, ownerOf, preemptionOf, ranges, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
-import { Sweep } from '../queue/sweep.js'
+import { Sweep, useValues } from '../queue/sweep.js'
 import { browse, nameOf } from '../relay.js'
-import { at, request } from '../api.js'
+import { at } from '../api.js'
 import { Log } from '../task/log.js'
 import { day, number, span } from '../words.js'
 import { Logs, logsCommand } from '../work/logs.js'
 import { Usage } from '../work/usage.js'
+
+const POLL_INTERVAL = 2000
 
 /** A worker keeps the end of each task's output in `logs/`. */
 async function findLogs({ index = 1, nodes: [{ agent_id: agent, task_id }] }) {
@@ -25,16 +26,10 @@ async function findLogs({ index = 1, nodes: [{ agent_id: agent, task_id }] }) {
 }
 
 function Output({ job, row }) {
-  const [{ files, error }, set] = useState({})
   const hasEnded = !isActive(row.state)
-  useEffect(() => {
-    const stop = poll(() => findLogs(row).then(files => {
-      set({ files })
-      if (hasEnded || files.length === 2) stop()
-    }, ({ message }) => set({ error: message })))
-    return stop
-  }, [hasEnded])
-  if (error) return html`<${Empty} title="The sandbox cannot be read.">${error}<//>`
+  const interval = files => hasEnded || files?.length === 2 ? ONCE : POLL_INTERVAL
+  const { reply: files, error } = useLoad(row.nodes[0].task_id, () => findLogs(row), { interval, version: hasEnded, showsError: true })
+  if (error && !files) return html`<${Empty} title="The sandbox cannot be read.">${error.message}<//>`
   if (files?.length === 0) return html`<${Empty} title="There is no output." />`
   return files && html`<section class="fill inside"><${Log} key=${files.length} files=${files} end=${hasEnded && nameOfState(row.state)} label="Log of job ${job.id}" mark=${() => {}} /></section>`
 }
@@ -54,11 +49,16 @@ function Attempt({ job, row, now }) {
     ${row.nodes && html`<${Output} key=${row.nodes[0].task_id} job=${job} row=${row} />`}`
 }
 
-function ArrayTask({ job, index }) {
-  const { reply } = useJobs({ filter: { jobs: [{ id: job.id, indices: index }] }, ended_since: EVER })
+function ArrayTask({ job, index, archives }) {
+  const ref = { id: job.id, indices: index }
+  const { reply } = useJobs({ filter: { jobs: [ref] }, ended_since: EVER })
+  const values = useValues(ref)[index] ?? {}
   const row = reply?.jobs[0]?.rows[0]
   if (!row) return reply && html`<${Empty} title="The history has no task ${index}." />`
-  return html`<section class="fill"><div class="head-of"><h2>Task ${index} <${JobState} of=${stateOfRow(row)} /></h2></div><${Attempt} job=${job} row=${row} now=${reply.now} /></section>`
+  const facts = Object.entries(values).map(([name, value]) => [name || 'Value', value])
+  if (archives) facts.push(['Download', html`<${Downloads} job=${job} archives=${archives} />`])
+  return html`<section class="fill" aria-label="Task ${index}"><div class="head-of"><h2>Task ${index} <${JobState} of=${stateOfRow(row)} /></h2></div>
+    ${facts.length > 0 && html`<${Facts} of=${facts} />`}<${Attempt} job=${job} row=${row} now=${reply.now} /></section>`
 }
 
 /** The array task to show unless one is selected: the first that failed, or else the first that has started. */
@@ -70,20 +70,20 @@ function defaultTask(indices) {
 function Results({ view, now, archives }) {
   const { job, rows } = view
   const place = Object.fromEntries(useAddress().parameters)
-  const usage = html`<${Usage} of=${{ job: job.id }} nameOf=${() => job.spec.name} />`
+  const usage = html`<${Usage} of=${{ job: job.id }} nameOf=${() => job.spec.name} isRunning=${() => ['running', 'completing'].includes(stateOf(view))} />`
   if (!job.spec.array) return html`${usage}<${Attempt} job=${job} row=${rows[0]} now=${now} />`
   const task = place.task ?? (place.zoom ? undefined : defaultTask(view.indices))
   return html`<${Grid} view=${view} zoom=${place.zoom} task=${Number(task)} />
-    <div class=${task ? 'two' : 'stack'}><${Sweep} view=${view} place=${place} selected=${Number(task)} archives=${archives} />${task && html`<${ArrayTask} key=${task} job=${job} index=${task} />`}</div>
+    <div class=${task ? 'two' : 'stack'}><${Sweep} view=${view} place=${place} selected=${Number(task)} archives=${archives} />${task && html`<${ArrayTask} key=${task} job=${job} index=${task} archives=${archives.get(Number(task))} />`}</div>
     ${usage}`
 }
 
 export default function Job({ path: [, id, tab] }) {
   const { parameters } = useAddress()
-  const { reply, error } = useJobs({ filter: { jobs: [{ id: Number(id) || 0 }] }, ended_since: EVER, is_summary: true })
+  const { reply, error } = useJobs({ filter: { jobs: [{ id: Number(id) || 0 }] }, ended_since: EVER, is_summary: true }, { showsError: true })
   const view = reply?.jobs[0]
   const archives = useArchives(view?.job, view && `${stateOf(view)} ${JSON.stringify(view.indices)}`)
-  if (!view) return html`<${Page} title="Job ${id}" command="mesos ps">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
+  if (!view) return html`<${Page} title="Job ${id}" command="mesos ps">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'This job cannot be shown.'}>${error?.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
   const { job, rows } = view
   const pending = rows.find(row => stateOfRow(row) === 'pending')
   const isLog = tab === 'logs'

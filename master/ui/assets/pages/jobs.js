@@ -1,10 +1,9 @@
 // The batch queue: its jobs, a timeline of the nodes, and the usage of each user.
 
-import { useConnection } from '../live.js'
+import { useApi, useConnection } from '../live.js'
 import { Bar, Empty, Page, Tabs, address, html, useAddress } from '../parts.js'
 import { JobTable } from '../queue/table.js'
 import { Timeline } from '../queue/timeline.js'
-import { useApi } from '../api.js'
 import { number, percent, span } from '../words.js'
 
 const tabs = { '': 'All', active: 'Active', failed: 'Failed', timeline: 'Timeline', usage: 'Usage' }
@@ -26,7 +25,7 @@ function Usage({ users }) {
 export default function Jobs() {
   const { tab: wanted, user } = Object.fromEntries(useAddress().parameters)
   const tab = Object.hasOwn(tabs, wanted) ? wanted : ''
-  const { reply: users, error } = useApi('/jobs/queue/usage')
+  const { reply: users } = useApi('/jobs/queue/usage')
   const cluster = useApi(tab === 'timeline' && '/jobs/queue/cluster').reply
   const me = useConnection().account?.principal
   const isList = tab => tab !== 'timeline' && tab !== 'usage'
@@ -34,7 +33,6 @@ export default function Jobs() {
   const owners = isList(tab) && (user || me) && html`<a class="end" href=${address('jobs', { tab, user: !user && me })}>${user ? 'Show all users' : 'Show only my jobs'}</a>`
   return html`<${Page} title="Jobs" note=${note} actions=${owners} command="mesos ps">
     <${Tabs} label="Queue tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([tab, name]) => [name, address('jobs', { tab, user: isList(tab) && user })])} />
-    ${error && html`<${Empty} title="The queue is not responding.">${error.message}<//>`}
     ${tab === 'usage' ? users && html`<${Usage} users=${users} />`
     : tab === 'timeline' ? cluster && html`<${Timeline} nodes=${cluster.nodes} />`
     : html`<${JobTable} key=${`${tab} ${user}`} tab=${tab} user=${user} />`}

@@ -1,7 +1,7 @@
 // The combined log of several tasks.
 
-import { useEffect, useState } from '../vendor/hooks.mjs'
-import { useView } from '../live.js'
+import { useState } from '../vendor/hooks.mjs'
+import { ONCE, useLoad, useView } from '../live.js'
 import { Empty, Page, address, html, quoted, useAddress } from '../parts.js'
 import { rowsOf } from '../problems.js'
 import { Log } from '../task/log.js'
@@ -12,6 +12,7 @@ import { plural } from '../words.js'
 const TASKS_MAX = 8
 /** The hue step between tasks, in degrees. It keeps the first few colors far apart. */
 const HUE = 137
+const RETRY_INTERVAL = 3000
 
 /** `web.1f3c9ab2` for an instance of a service. The name of the only service is omitted. Other tasks have their name, or their ID if the name is ambiguous. */
 function labelOf(row, rows) {
@@ -19,24 +20,23 @@ function labelOf(row, rows) {
   return row.name && rows.every(it => it === row || it.name !== row.name) ? row.name : row.id
 }
 
-/** The tasks' output files, oldest task first. Tasks whose sandbox cannot be read are skipped. */
+/** The tasks' output files, oldest task first. A task whose sandbox cannot be read is skipped, and asked for again. */
 function useOutputs(rows) {
-  const [files, set] = useState()
   const [known] = useState(new Map())
   const keyOf = row => `${row.framework_id} ${row.id}`
-  useEffect(() => {
-    if (rows.length === 0) return set()
-    let left = false
-    const read = async row => {
-      if (!known.has(keyOf(row))) known.set(keyOf(row), { hue: known.size * HUE % 360, files: [] })
-      const task = known.get(keyOf(row))
-      if (task.files.length < 2) task.files = (await outputOf(row)).files
-      return task.files.map(file => ({ ...file, task: labelOf(row, rows), hue: task.hue }))
-    }
-    Promise.all(rows.toReversed().map(row => read(row).catch(() => []))).then(files => left || set(files.flat()))
-    return () => { left = true }
-  }, [rows.map(row => `${keyOf(row)} ${row.state}`).sort().join()])
-  return files
+  const read = async row => {
+    if (!known.has(keyOf(row))) known.set(keyOf(row), { hue: known.size * HUE % 360, files: [] })
+    const task = known.get(keyOf(row))
+    if (task.files.length < 2) task.files = (await outputOf(row)).files
+    return task.files.map(file => ({ ...file, task: labelOf(row, rows), hue: task.hue }))
+  }
+  const readAll = async () => {
+    const results = await Promise.allSettled(rows.toReversed().map(read))
+    return { files: results.flatMap(result => result.value ?? []), isIncomplete: results.some(result => result.reason?.isTransient) }
+  }
+  const version = rows.map(row => `${keyOf(row)} ${row.state}`).sort().join()
+  const interval = reply => reply?.isIncomplete ? RETRY_INTERVAL : ONCE
+  return useLoad(rows.length > 0 && 'outputs', readAll, { interval, version }).reply?.files
 }
 
 const useTasks = filter => useView({ view: 'tasks', filter, sort: '-since', rows: TASKS_MAX })

@@ -1,8 +1,7 @@
 // The sign-in page, for masters that require authentication.
 
 import { useEffect, useRef, useState } from '../vendor/hooks.mjs'
-import { noResponse } from '../actions/change.js'
-import { useConnection } from '../live.js'
+import { noResponse, useConnection } from '../live.js'
 import { Page, html, readAddress } from '../parts.js'
 
 async function signIn(credentials) {

@@ -1,6 +1,6 @@
 // The maintenance calendar: scheduled machines, and the frameworks' responses to inverse offers.
 
-import { useDocument, useView } from '../live.js'
+import { useApi, useView } from '../live.js'
 import { Empty, State, address, html, useNow } from '../parts.js'
 import { ListPage } from '../list.js'
 import { MachineActions, Schedule } from '../actions/maintenance.js'
@@ -9,6 +9,7 @@ import { day, number } from '../words.js'
 const DAY = 86400
 const ROWS = 1000
 const TICKS_MAX = 7
+const POLL_INTERVAL = 10_000
 
 const midnight = at => new Date(at * 1000).setHours(0, 0, 0, 0) / 1000
 const short = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short' })
@@ -54,7 +55,7 @@ const columns = (of, now, machines) => [
 export default function Maintenance() {
   const now = useNow(60)
   const all = useView({ view: 'machines', rows: ROWS })
-  const answers = useDocument('/maintenance/status', `${now} ${all?.matching}`)
+  const { reply: answers } = useApi('/maintenance/status', { interval: POLL_INTERVAL, version: all?.matching })
   const of = calendar([...all?.rows.values() ?? []], now)
   return html`<${ListPage} view="machines" path="maintenance" title="Maintenance" command="mesos admin maintenance" one="machine" columns=${columns(of, now, answers?.draining_machines)} order="begins" placeholder="state:down"
     actions=${html`<div class="actions end"><${Schedule} /></div>`}

@@ -1,14 +1,13 @@
 // The master list: the leader, and the replication lag of each standby.
 
-import { useDocument } from '../live.js'
+import { ONCE, request, useApi } from '../live.js'
 import { State, html, quoted } from '../parts.js'
 import { ListPage } from '../list.js'
-import { Change, messageOf, noResponse } from '../actions/change.js'
+import { Change } from '../actions/change.js'
 import { number } from '../words.js'
 
 async function transfer(master) {
-  const response = await fetch(`/masters/transfer?master=${encodeURIComponent(master)}`, { method: 'POST', headers: { 'Content-Type': 'application/json' } }).catch(noResponse)
-  if (!response.ok) throw new Error(messageOf(response, await response.text()))
+  await request(`/masters/transfer?master=${encodeURIComponent(master)}`, 'POST')
   return `${master} is now the leader.`
 }
 
@@ -25,6 +24,6 @@ const columns = mayChange => [
 
 export default function Masters() {
   // Masters accept these changes only from certain hosts.
-  const mayChange = useDocument('/masters?changes')?.changes
+  const mayChange = useApi('/masters?changes', { interval: ONCE, showsError: true }).reply?.changes
   return html`<${ListPage} view="masters" title="Masters" one="master" columns=${columns(mayChange)} order="host" placeholder="state:standby" />`
 }

@@ -1,12 +1,13 @@
 // The overview page: problems, the user's stacks and jobs, and the cluster's utilization.
 
-import { useEffect, useState } from '../vendor/hooks.mjs'
-import { useView } from '../live.js'
+import { useState } from '../vendor/hooks.mjs'
+import { useLoad, useModule, useView } from '../live.js'
 import { Bar, NoAgents, Page, Plot, State, Ticks, html } from '../parts.js'
 import { Problems, rowsOf } from '../problems.js'
 import { number, percent, plural, unit } from '../words.js'
 
 const RECENT = 300
+const ROLLBACKS_INTERVAL = 5000
 /** How many problems are shown at first, and on request. */
 const [PROBLEMS, PROBLEMS_MAX] = [10, 1000]
 
@@ -37,14 +38,18 @@ function Count({ state, filter = state, line, points, now, each = '', tone }) {
 
 export function Overview({ summary, isOperator }) {
   // Loaded after the first paint, which shows the problems.
-  const [Mine, setMine] = useState()
-  useEffect(() => { import('../work/mine.js').then(module => setMine(() => module.default)) }, [])
+  const mine = useModule('./work/mine.js')
+  const { reply: rollbacks, error } = useLoad(mine && 'rollbacks', mine?.loadRollbacks, { interval: ROLLBACKS_INTERVAL, showsError: true })
   const [limit, show] = useState(PROBLEMS)
   const problems = useView({ view: 'problems', rows: limit })
   const history = useView({ view: 'history' })?.document
   if (!summary || !problems || !history) return html`<${Page} title="Overview" command="mesos status" />`
-  const rows = rowsOf(problems)
-  const hidden = problems.matching - rows.length
+  const rows = [...rollbacks ?? [], ...rowsOf(problems)]
+  const hidden = problems.matching - problems.rows.size
+  const count = summary.problems + (rollbacks?.length ?? 0)
+  // Whoever may not list the stacks has no rollbacks to see.
+  const isChecked = rollbacks !== undefined || error !== undefined && !error.isTransient
+  const titleWithoutProblems = isChecked ? 'No problems' : 'Overview'
   const fresh = hidden > 0 ? 0 : rows.filter(({ since, state }) => state !== 'notice' && since > Date.now() / 1000 - RECENT).length
   const until = history.until ?? Date.now() / 1000
   // After startup, the plots grow from 1 to 3 to 15 minutes.
@@ -55,12 +60,12 @@ export function Overview({ summary, isOperator }) {
   const ticks = kind => hasHistory ? html`<th scope="col" class=${kind}><${Ticks} until=${until} span=${span} /></th>` : html`<td class=${kind}></td>`
   const { states, resources } = summary
   const shown = ['cpus', 'mem', 'disk', 'gpus'].filter(name => resources[name].total > 0)
-  return html`<${Page} title=${summary.problems ? plural(summary.problems, 'problem') : 'No problems'} command="mesos status"
+  return html`<${Page} title=${count > 0 ? plural(count, 'problem') : titleWithoutProblems} command="mesos status"
       note=${fresh > 0 ? `${fresh === rows.length ? 'new' : `${fresh} of them new`} in the last 5 min` : plural(summary.agents, 'agent')}>
-    ${rows.length === 0 && summary.agents > 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
+    ${rows.length === 0 && isChecked && summary.agents > 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
     <${Problems} rows=${rows} />
     ${hidden > 0 && html`<p>${limit < PROBLEMS_MAX ? html`<button onClick=${() => show(PROBLEMS_MAX)}>Show ${number(hidden)} more</button>` : `${number(hidden)} more are not shown.`}</p>`}
-    ${Mine && html`<${Mine} />`}
+    ${mine && html`<${mine.default} />`}
     <section>
       <h2>Resources</h2>
       ${shown.length === 0 ? html`<${NoAgents} />` : html`

@@ -1,13 +1,13 @@
 // The page of a service: its instances, usage, log and spec, and the revisions of its stack.
 
-import { ServiceActions } from '../actions/service.js'
-import { at, pathOf, useApi } from '../api.js'
-import { ONCE } from '../live.js'
+import { ServiceActions, useCanDeploy } from '../actions/service.js'
+import { at, pathOf } from '../api.js'
+import { useApi } from '../live.js'
 import { Age, Empty, Facts, OwnerLinks, Page, State, Tabs, TimeLeft, address, html, ownerFilter, quoted, useAddress, useKey } from '../parts.js'
 import { Problems, useConditions } from '../problems.js'
 import { day, number, plural } from '../words.js'
 import { Logs, logsCommand } from '../work/logs.js'
-import { FailedChange, Revisions, Urls, absent, nameOf, openService, openStack } from '../work/stack.js'
+import { Endpoints, FailedChange, Revisions, absent, endpointsOf, nameOf, openService, openStack, useSpecs, whyNoSpecs } from '../work/stack.js'
 import { Usage } from '../work/usage.js'
 
 const INSTANCES_MAX = 100
@@ -32,38 +32,43 @@ function Instances({ detail: { service, instances, next_launch_at } }) {
 
 function Status({ detail, stack, of }) {
   const { service: row, last_failure: failure } = detail
-  const { urls = [], needs = [] } = stack.services[row.id] ?? {}
+  const status = stack.services[row.id]
   return html`<${Facts} of=${[
     ['Stack', html`<a class="within" href=${openStack(stack.id)}>${stack.id}</a>`],
     ['Running', `${number(row.running)} of ${number(row.instances)}`], ['Healthy', row.healthy !== undefined && number(row.healthy)],
-    ['Endpoints', urls.length > 0 && html`<${Urls} of=${urls} />`], ['Depends on', needs.map(nameOf).join(', ')], ['Image or command', row.runs], ['Pulling', row.pull_progress],
+    ['Endpoints', status && endpointsOf(status).length > 0 && html`<${Endpoints} of=${status} />`], ['Depends on', status?.needs.map(nameOf).join(', ')], ['Image or command', row.runs], ['Pulling', row.pull_progress],
     ['CPUs', number(row.cpus)], ['Mem, MB', number(row.mem)], ['Secrets', row.secrets?.join(', ')],
     ['Schedule', row.schedule?.cron], ['Time zone', row.schedule?.time_zone], ['Next run', row.schedule?.next_run_at && day(at(row.schedule.next_run_at))],
     ['Runs', row.schedule && `${number(row.schedule.n_successes)} succeeded, ${number(row.schedule.n_failures)} failed`],
     ['Changed', html`<${Age} at=${row.since} /> ago`], ['See', html`<${OwnerLinks} filter=${ownerFilter(row.id)} />`],
     ['Last failure', failure && html`<${Age} at=${at(failure.at)} /> ago on ${failure.host}: ${failure.message}`],
   ]} />
-    <${Instances} detail=${detail} /><${Usage} of=${of} nameOf=${nameOf} />`
+    <${Instances} detail=${detail} /><${Usage} of=${of} nameOf=${nameOf} isRunning=${() => row.running > 0} />`
 }
 
-const Spec = ({ spec }) => spec && html`<pre class="text" tabindex="0">${JSON.stringify(spec, null, 2)}</pre>`
+function Spec({ detail, stack }) {
+  const { reply, error } = useSpecs(stack)
+  if (error && !reply) return html`<${Empty} title="The spec cannot be shown.">${whyNoSpecs(error)}<//>`
+  return reply && html`<pre class="text" tabindex="0">${JSON.stringify(reply.services[detail.service.id], null, 2)}</pre>`
+}
 
 const tabs = { instances: ['Instances', Status], logs: ['Logs', Logs], spec: ['Spec', Spec], revisions: ['Revisions', Revisions] }
 
 export default function Service({ path: [, id, tab] }) {
   const { parameters } = useAddress()
-  const { reply: detail, error } = useApi(pathOf('services', id))
-  const { reply: stack, error: stackError } = useApi(detail && pathOf('stacks', detail.service.stack))
-  const { reply: specs } = useApi(stack && `${pathOf('specs', stack.id)}?revision=${stack.history.at(-1).number}`, undefined, ONCE)
+  const { reply: detail, error } = useApi(pathOf('services', id), { showsError: true })
+  const { reply: stack, error: stackError } = useApi(detail && pathOf('stacks', detail.service.stack), { showsError: true })
+  const canDeploy = useCanDeploy(id)
+  const { reply: specs } = useSpecs(canDeploy && stack)
   const conditions = useConditions(`service:"=${id}"`)
   useKey('l', () => { location.hash = openService(id, 'logs') })
   if (!detail || !stack) return absent(id, 'service', error ?? stackError)
   const [name, Shown] = Object.hasOwn(tabs, tab) ? tabs[tab] : tabs.instances
   return html`<${Page} title=${id} note=${html`<${State} of=${detail.service.state} />`} keys=${[['l', 'logs']]}
-      actions=${html`<${ServiceActions} row=${detail.service} specs=${specs} status=${stack.services[id]} />`} command=${tab === 'logs' ? logsCommand(id, parameters) : `mesos show ${quoted(id)}`}>
+      actions=${canDeploy && html`<${ServiceActions} row=${detail.service} spec=${specs?.services[id]} status=${stack.services[id]} />`} command=${tab === 'logs' ? logsCommand(id, parameters) : `mesos show ${quoted(id)}`}>
     <${Problems} rows=${conditions} isOwnPage />
     <${FailedChange} stack=${stack} />
     <${Tabs} label="Service tabs" at=${name} of=${Object.entries(tabs).map(([to, [name]]) => [name, openService(id, to !== 'instances' && to)])} />
-    <${Shown} detail=${detail} stack=${stack} spec=${specs?.services[id]} of=${{ service: id }} />
+    <${Shown} detail=${detail} stack=${stack} of=${{ service: id }} />
   <//>`
 }

@@ -1,8 +1,7 @@
 // Downloads the files that a job has shipped back to the masters. See docs/shipping.md.
 
-import { useEffect, useState } from '../vendor/hooks.mjs'
 import { toast } from '../actions/change.js'
-import { request } from '../api.js'
+import { ONCE, request, transientError, useLoad } from '../live.js'
 import { html } from '../parts.js'
 
 const HASH_BYTES = 32
@@ -12,7 +11,7 @@ const CHUNKS_MAX = 4000
 
 async function call(job, operation) {
   const reply = await request('/jobs/queue/files', 'POST', { shipment: job.spec.shipment.id, operation })
-  if (reply.failed) throw new Error('The masters cannot read the files now.')
+  if (reply.failed) throw transientError('The masters cannot read the files now.')
   return reply
 }
 
@@ -40,13 +39,8 @@ async function listArchives(job) {
 
 /** Lists the archives again when `version` changes. Only the submitter knows the ID of the shipment. */
 export function useArchives(job, version) {
-  const [archives, set] = useState(new Map())
-  useEffect(() => {
-    let isDone = false
-    if (job?.spec.shipment?.id) listArchives(job).then(found => isDone || set(found), () => {})
-    return () => { isDone = true }
-  }, [job?.id, version])
-  return archives
+  const key = job?.spec.shipment?.id && `${job.id}`
+  return useLoad(key, () => listArchives(job), { interval: ONCE, version }).reply ?? new Map()
 }
 
 /** The byte that precedes the tar data. */

@@ -1,13 +1,14 @@
 // Queries of the batch queue, and what the pages derive from its jobs and rows.
 
 import { State, address, html } from '../parts.js'
-import { at, useApi } from '../api.js'
+import { at } from '../api.js'
+import { useApi } from '../live.js'
 import { day, number, plural, span } from '../words.js'
 
 export const EVER = '1970-01-01T00:00:00Z'
 
-/** Polls a `Query`, if there is one. */
-export const useJobs = query => useApi(query && '/jobs/queue/query', query)
+/** Polls a `Query`, if there is one, with the options of `useLoad`. */
+export const useJobs = (query, options) => useApi(query && '/jobs/queue/query', { body: query, ...options })
 
 export const linkTo = (job, task) => address(`jobs/${job.id}`, { task: task?.toString() })
 export const ownerOf = ({ owner }) => owner.principal ?? owner.user
@@ -18,7 +19,9 @@ export const FAILURES = ['failed', 'timeout', 'out_of_memory', 'node_fail', 'pre
 export const isActive = state => STATES.indexOf(state) < 3
 /** The class that colors a cell or a bar. */
 export const toneOf = state => `is-${state === 'completing' ? 'running' : FAILURES.includes(state) ? 'failed' : state}`
-export const nameOfState = state => state === 'node_fail' ? 'node failed' : state.replaceAll('_', ' ')
+/** The states that the CLI names differently from the API. */
+const stateNames = { completing: 'stopping', completed: 'succeeded', timeout: 'timed out', node_fail: 'node lost', out_of_memory: 'out of memory' }
+export const nameOfState = state => stateNames[state] ?? state
 export const JobState = ({ of }) => html`<${State} of=${of}>${nameOfState(of)}<//>`
 
 /** The API omits default values. */
@@ -29,14 +32,22 @@ export const stateOf = ({ rows, indices }) => STATES.find(state => indices[state
 export const ranges = text => text ? text.split(',').map(part => part.split('-').map(Number)).map(([first, last = first]) => [first, last]) : []
 export const size = text => ranges(text).reduce((sum, [first, last]) => sum + last - first + 1, 0)
 
+/** In the words of the CLI. */
 const reasons = {
-  resources: 'waiting for resources', priority: 'other jobs come first', dependency: 'waiting for other jobs', dependency_never_satisfied: 'its dependencies cannot be satisfied',
-  job_held_user: 'held', begin_time: 'waiting for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its team is at its quota',
+  resources: 'waiting for resources',
+  priority: 'behind other jobs',
+  dependency: 'waiting for its dependencies',
+  dependency_never_satisfied: 'blocked by a dependency that failed',
+  job_held_user: 'held',
+  begin_time: 'waiting for its start time',
+  job_array_task_limit: 'at its limit of concurrent tasks',
+  req_node_not_avail: 'waiting for an available agent',
+  quota: 'waiting for quota',
 }
 
 /** Whom the previous attempt gave way to. */
 export const preemptionOf = ({ previous }) => previous?.state === 'preempted' && `last attempt ${previous.message ?? 'preempted'}`
-export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`, preemptionOf(row)].filter(Boolean).join(' · ')
+export const whyPending = row => [row.position && `number ${number(row.position)} in the queue`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`, preemptionOf(row)].filter(Boolean).join(' · ')
 const exitOf = ({ exit }) => exit?.signal ? `signal ${exit.signal}` : exit?.code ? `exit status ${exit.code}` : undefined
 export const resultOf = (job, row) => row.state === 'timeout' && job.spec.time_limit_secs ? `time limit of ${span(job.spec.time_limit_secs)}` : row.message ?? exitOf(row)
 export const runTime = (row, now) => row?.started_at && span(at(row.ended_at ?? now) - at(row.started_at))

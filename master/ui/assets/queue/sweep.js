@@ -1,13 +1,15 @@
 // The tasks of a sweep as a table: their values, outcomes and files.
 
-import { useApi } from '../api.js'
-import { ONCE } from '../live.js'
+import { ONCE, useApi } from '../live.js'
 import { address, html } from '../parts.js'
 import { number } from '../words.js'
 import { Downloads } from './files.js'
 import { EVER, FAILURES, JobState, STATES, ranges, resultOf, runTime, size, useJobs } from './jobs.js'
 
 const ROWS = 100
+
+/** The values of some tasks of a sweep, by index and name. `ref` is `{ id, indices }`. */
+export const useValues = ref => useApi(ref && '/jobs/queue/values', { body: ref, interval: ONCE }).reply ?? {}
 
 /** The first tasks with one of `states` in a range, as `[index, state]`. */
 function firstTasks(indices, states, [from, to] = [0, Infinity]) {
@@ -25,7 +27,7 @@ export function Sweep({ view: { job, indices }, place, selected, archives }) {
   const tasks = found.slice(0, ROWS)
   const ref = tasks.length > 0 && { id: job.id, indices: tasks.map(([index]) => index).join() }
   const { reply } = useJobs(ref && { filter: { jobs: [ref] }, ended_since: EVER })
-  const values = useApi(ref && '/jobs/queue/values', ref, ONCE).reply ?? {}
+  const values = useValues(ref)
   const names = Object.keys(Object.values(values)[0] ?? {})
   const to = change => address(`jobs/${job.id}`, { ...place, ...change })
   const nFailed = FAILURES.reduce((sum, state) => sum + size(indices[state]), 0)

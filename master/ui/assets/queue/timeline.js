@@ -54,7 +54,7 @@ export function Timeline({ nodes }) {
   const shown = nodes.length > NODES_MAX ? nodes.filter(node => byAgent.has(node.agent_id)).slice(0, NODES_MAX) : nodes
   return html`<p class="tones">
       <label>Up to <select value=${period} onChange=${event => choose(Number(event.target.value))}>${PERIODS.map(it => html`<option value=${it}>${span(it)}</option>`)}</select></label>
-      ${['running', 'completed', 'failed', 'cancelled'].map(state => html`<span><i class=${toneOf(state)}></i>${state}</span>`)}
+      ${['running', 'completed', 'failed', 'cancelled'].map(state => html`<span><i class=${toneOf(state)}></i>${nameOfState(state)}</span>`)}
       ${(reply.next || tasks?.next) && html`<span class="muted">Only the newest jobs are shown.</span>`}
       ${shown.length < nodes.length && html`<span class="muted">${number(shown.length)} of ${plural(nodes.length, 'node')}: only nodes that ran jobs are shown, at most ${NODES_MAX}.</span>`}
       ${small.length < arrays.length && html`<span class="muted">Arrays of more than ${ARRAY_MAX} tasks show only their running tasks.</span>`}</p>

@@ -1,31 +1,14 @@
 // The sandbox browser: lists directories, and views or downloads files.
 
-import { useEffect, useState } from '../vendor/hooks.mjs'
+import { useLoad } from '../live.js'
 import { browse, download, nameOf } from '../relay.js'
 import { Age, Empty, address, html, replaceAddress, useAddress } from '../parts.js'
 import { number } from '../words.js'
 import { Log } from './log.js'
 
-const size = bytes => bytes < 1000 ? number(bytes) : bytes < 1e6 ? `${number(bytes / 1e3)} kB` : bytes < 1e9 ? `${number(bytes / 1e6)} MB` : `${number(bytes / 1e9)} GB`
+const POLL_INTERVAL = 5000
 
-/** Polls the listing of a directory. */
-function useFiles(agent, path) {
-  const [state, set] = useState({})
-  useEffect(() => {
-    let timer
-    let stopped = false
-    const poll = async () => {
-      const found = document.hidden ? {} : await browse(agent, path).then(files => ({ files, error: undefined }), ({ message }) => ({ error: message }))
-      if (stopped) return
-      set(old => ({ ...old, ...found }))
-      timer = setTimeout(poll, 5000)
-    }
-    set({})
-    poll()
-    return () => { stopped = true; clearTimeout(timer) }
-  }, [agent, path])
-  return state
-}
+const size = bytes => bytes < 1000 ? number(bytes) : bytes < 1e6 ? `${number(bytes / 1e3)} kB` : bytes < 1e9 ? `${number(bytes / 1e6)} MB` : `${number(bytes / 1e9)} GB`
 
 /** `at` is this page's route, and `root` is the sandbox path. */
 export function Files({ agent, root, at }) {
@@ -43,8 +26,8 @@ export function Files({ agent, root, at }) {
 }
 
 function Directory({ agent, directory, to, down }) {
-  const { files, error } = useFiles(agent, directory)
-  if (error) return html`<${Empty} title="These files cannot be read.">${error}<//>`
+  const { reply: files, error } = useLoad(`${agent} ${directory}`, () => browse(agent, directory), { interval: POLL_INTERVAL, showsError: true })
+  if (error && !files) return html`<${Empty} title="These files cannot be read.">${error.message}<//>`
   if (files?.length === 0) return html`<${Empty} title="This directory is empty." />`
   return files && html`<div class="scroll"><table>
     <thead><tr><th scope="col">Name</th><th scope="col" class="n">Size</th><th scope="col" class="n">Modified</th><th scope="col" class="wide">Mode</th><th scope="col" class="wide">Owner</th><td class="rest"></td></tr></thead>

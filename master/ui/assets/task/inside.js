@@ -1,10 +1,10 @@
 // A task's tabs: log, files, shell and terminal.
 
-import { useEffect, useState } from '../vendor/hooks.mjs'
+import { ONCE, useLoad } from '../live.js'
 import { browse, nameOf, sandbox } from '../relay.js'
 import { Empty, Tabs, address, html, replaceAddress, useAddress, useKey } from '../parts.js'
 import { clock } from '../words.js'
-import { usePermissions } from '../actions/change.js'
+import { useIsAuthorized, usePermissions } from '../actions/change.js'
 import { Files } from './files.js'
 import { Log } from './log.js'
 import { MAY_READ, MAY_RUN } from './permissions.js'
@@ -26,39 +26,30 @@ export async function outputOf(row) {
 
 /** Polls until the task has output files or has terminated. */
 function useSandbox(row) {
-  const [found, set] = useState()
-  useEffect(() => {
-    let timer
-    let stopped = false
-    const poll = async () => {
-      const found = await outputOf(row).catch(({ message }) => ({ error: message }))
-      if (stopped) return
-      if (found.files?.length || isTerminal(row.state)) return set(found)
-      set(old => old?.error === found.error ? old : found)
-      timer = setTimeout(poll, POLL_INTERVAL)
-    }
-    if (row.state !== 'staging') poll()
-    return () => { stopped = true; clearTimeout(timer) }
-  }, [row.agent_id, row.id, row.framework_id, row.state === 'staging', isTerminal(row.state)])
-  return found
+  const key = row.state !== 'staging' && `${row.agent_id} ${row.framework_id} ${row.id}`
+  const hasEnded = isTerminal(row.state)
+  const interval = found => hasEnded || found?.files.length > 0 ? ONCE : POLL_INTERVAL
+  return useLoad(key, () => outputOf(row), { interval, version: hasEnded, showsError: true })
 }
 
 export const commands = { log: 'logs -f', files: 'files', shell: 'exec', terminal: 'attach' }
 
-/** `hasTerminal`: the task was launched with a TTY. */
-export function Inside({ row, tab, hasTerminal }) {
+/** `user` is the task's Unix user, once it is known. `hasTerminal`: the task was launched with a TTY. */
+export function Inside({ row, tab, user, hasTerminal }) {
   const may = usePermissions()
-  const found = useSandbox(row)
+  const { reply: found, error } = useSandbox(row)
   const line = useAddress().parameters.get('at') ?? undefined
   const at = `tasks/${row.framework_id}/${encodeURIComponent(row.id)}`
-  const canRun = runs(row.state) && may(...MAY_RUN)
+  const mayRun = useIsAuthorized(user === undefined ? undefined : MAY_RUN.map(action => ({ action, object: user, role: row.role })))
+  const canRun = runs(row.state) && mayRun
   const tabs = { log: may(MAY_READ) && 'Log', files: may(MAY_READ) && 'Files', shell: canRun && 'Shell', terminal: canRun && hasTerminal && 'Terminal' }
   const shown = Object.entries(tabs).filter(([, name]) => name)
   const go = tab => tabs[tab] && location.replace(address(`${at}/${tab}`))
   useKey('l', () => go('log'))
   useKey('f', () => go('files'))
   useKey('s', () => go('shell'))
-  if (shown.length === 0) return
+  if (mayRun === undefined) return
+  if (shown.length === 0) return html`<${Empty} title="The log and the files cannot be shown.">You are not authorized to read sandboxes.<//>`
   const asks = what => size => ({ [what]: { framework_id: row.framework_id, task_id: row.id, ...what === 'run' && { command: ['/bin/sh'], terminal: size } } })
   const end = isTerminal(row.state) && `${row.state}${row.reason ? `, ${row.reason}` : ''}, ${clock(row.since, true)}`
   return html`<section class="fill inside">
@@ -67,7 +58,7 @@ export function Inside({ row, tab, hasTerminal }) {
       : tab === 'shell' ? html`<${Terminal} key="shell" agent=${row.agent_id} ask=${asks('run')} label="Shell in ${row.name ?? row.id}" what="the shell" />`
       : tab === 'terminal' ? html`<${Terminal} key="terminal" agent=${row.agent_id} ask=${asks('attach')} label="Terminal of ${row.name ?? row.id}" what="the task" />`
       : row.state === 'staging' ? html`<${Empty} title="The task has not started yet.">The agent is preparing the container.<//>`
-      : !found ? '' : found.error ? html`<${Empty} title="The sandbox cannot be read.">${found.error}<//>`
+      : !found ? error && html`<${Empty} title="The sandbox cannot be read.">${error.message}<//>`
       : tab === 'files' ? html`<${Files} agent=${row.agent_id} root=${found.root} at=${`${at}/files`} />`
       : found.files.length === 0 ? html`<${Empty} title="There is no output." />`
       : html`<${Log} files=${found.files} end=${end} label="Log of ${row.name ?? row.id}" current=${line} mark=${line => replaceAddress(address(`${at}/log`, { at: line }))} />`}

@@ -35,13 +35,9 @@ function styled({ tone, isStrong }, codes) {
 /** Highlights search matches. */
 function marked(text, find) {
   if (!find) return text
-  const parts = []
-  const lower = text.toLowerCase()
-  let at = 0
-  for (let next; (next = lower.indexOf(find, at)) >= 0; at = next + find.length) {
-    parts.push(text.slice(at, next), html`<mark>${text.slice(next, next + find.length)}</mark>`)
-  }
-  return [...parts, text.slice(at)]
+  // Lower case may have another length, as for `İ`, so the offsets must come from the text itself.
+  const pattern = new RegExp(`(${find.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&')})`, 'iu')
+  return text.split(pattern).map((part, n) => n % 2 === 1 ? html`<mark>${part}</mark>` : part)
 }
 
 /** Renders a line as a terminal would, after carriage returns and color codes. */
@@ -175,9 +171,8 @@ export function Log({ files, end, label, current, mark }) {
   // A combined log keeps its lines when tasks come and go, as they do in a crash loop.
   const source = files[0].task ? only : streams.map(keyOf).join()
   const { pieces, open, behind, fresh, error, read, ended, hasEarlier, follows, follow, earlier } = usePieces(streams, source, Boolean(end), start && Number(start[1]))
-  const wanted = find.toLowerCase()
   const marks = () => [...box.current?.querySelectorAll('mark') ?? []]
-  useEffect(() => setFound(([at]) => [Math.min(at, marks().length), marks().length]), [wanted, pieces])
+  useEffect(() => setFound(([at]) => [Math.min(at, marks().length), marks().length]), [find, pieces])
   const go = by => {
     const all = marks()
     if (all.length === 0) return
@@ -221,8 +216,8 @@ export function Log({ files, end, label, current, mark }) {
     ${error && !pieces.length ? html`<${Empty} title="The log cannot be read.">${error}<//>` : html`
     <div class="lines ${wraps ? 'wraps' : ''}" ref=${box} tabindex="0" role="log" aria-live="off" aria-label=${label} onScroll=${scrolled}><ol onClick=${clicked}>
       ${hasEarlier && html`<li><button class="plain" onClick=${earlier}>Show earlier lines</button></li>`}
-      ${pieces.map(piece => html`<${Lines} key=${piece.key} piece=${piece} find=${wanted} current=${currentIn(piece, current)} />`)}
-      ${open.map(([tail, line]) => Line(line, tail, wanted))}
+      ${pieces.map(piece => html`<${Lines} key=${piece.key} piece=${piece} find=${find} current=${currentIn(piece, current)} />`)}
+      ${open.map(([tail, line]) => Line(line, tail, find))}
       ${!pieces.length && !open.length && html`<li class="muted">${read ? 'No output yet.' : 'Loading…'}</li>`}
       ${ended && end && html`<li class="muted">— ${end} —</li>`}
     </ol></div>`}

@@ -1,6 +1,7 @@
 // Charts of the usage that agents have recorded.
 
-import { query, useApi } from '../api.js'
+import { query } from '../api.js'
+import { useApi } from '../live.js'
 import { Plot, Ticks, html } from '../parts.js'
 import { number } from '../words.js'
 
@@ -10,36 +11,45 @@ const INTERVAL = 15
 const SPANS = [300, 900, 3600, 10800]
 const resources = { cpus: 'CPUs', mem: 'Memory, MB', gpus: 'GPUs', gpu_mem: 'GPU MB' }
 
-/** `lineOf(samples, resource)` returns the values of a `Plot`. A time without a sample counts as 0. */
+/** `lineOf(samples, resource)` returns the values of a `Plot`. */
 export function useUsage(of) {
-  const { reply, error } = useApi(`/usage?${query(of)}`, undefined, INTERVAL * 1000 / 3)
+  const { reply, error } = useApi(`/usage?${query(of)}`, { interval: INTERVAL * 1000 / 3, showsError: true })
   const series = Object.entries(reply?.series ?? {}).filter(([, samples]) => samples.length > 0)
   const until = Math.max(...series.map(([, samples]) => samples.at(-1).time))
   const span = SPANS.find(span => series.every(([, samples]) => until - samples[0].time <= span)) ?? SPANS.at(-1)
   const lineOf = (samples, resource) => {
-    const values = new Map(samples.map(it => [Math.round((until - it.time) / INTERVAL), it[resource]]))
-    const oldest = Math.min(span / INTERVAL, Math.max(1, ...values.keys()))
+    // CPU usage is the difference between two readings, so the 0 in the first sample is not a measurement.
+    const measured = resource === 'cpus' && samples[0].cpus === 0 ? samples.slice(1) : samples
+    if (measured.length === 0) return []
+    const values = new Map(measured.map(sample => [Math.round((until - sample.time) / INTERVAL), sample[resource]]))
+    const oldest = Math.min(span / INTERVAL, Math.max(...values.keys()))
+    // Nothing ran at a time without a sample.
     return Array.from({ length: oldest + 1 }, (_, n) => values.get(oldest - n) ?? 0)
   }
-  return { series, until, span, points: span / INTERVAL, lineOf, warnings: error ? [error.message] : reply?.warnings ?? [] }
+  return { series, until, span, points: span / INTERVAL, lineOf, warnings: reply?.warnings ?? (error ? [error.message] : []) }
 }
 
-/** `of` is the subject of `GET /usage`. `nameOf` shortens the ID of a series. */
-export function Usage({ of, nameOf = id => id }) {
+/** `of` is the subject of `GET /usage`. `nameOf` shortens the ID of a series, and only a series that `isRunning` has a current value. */
+export function Usage({ of, nameOf, isRunning }) {
   const { series, until, span, points, lineOf, warnings } = useUsage(of)
   if (series.length === 0 && warnings.length === 0) return
   const shown = Object.keys(resources).filter(name => series.some(([, samples]) => samples.some(it => it[name] !== undefined)))
-  const chart = (samples, name) => {
+  const chart = (id, samples, name) => {
     const line = lineOf(samples, name)
+    if (line.length === 0) return html`<td class="n muted">${isRunning(id) ? 'measuring…' : 'not measured'}</td><td class="chart wide"></td>`
     const peak = Math.max(...line)
-    return html`<td class="n">${number(line.at(-1))}<br /><span class="muted">peak ${number(peak)}</span></td>
+    const isCurrent = isRunning(id) && until - samples.at(-1).time <= INTERVAL
+    // One agent may have taken the latest sample before another.
+    const current = isCurrent ? samples.at(-1)[name] : undefined
+    return html`<td class="n">${number(current)}<br /><span class="muted">peak ${number(peak)}</span></td>
       <td class="chart wide"><${Plot} values=${line} points=${points} most=${Math.max(peak, name.endsWith('mem') ? 1 : 0.1)} /></td>`
   }
   return html`<section><h2>Usage</h2>
     ${warnings.map(it => html`<p class="muted">${it}</p>`)}
     ${series.length > 0 && html`<div class="scroll"><table class="charts">
       <thead><tr><td></td>${shown.map(name => html`<th scope="col" class="n">${resources[name]}</th><th scope="col" class="chart wide"><${Ticks} until=${until} span=${span} /></th>`)}</tr></thead>
-      <tbody>${series.map(([id, samples]) => html`<tr key=${id}><th scope="row" class="says">${nameOf(id)}</th>${shown.map(name => chart(samples, name))}</tr>`)}</tbody>
+      <tbody>${series.map(([id, samples]) => html`<tr key=${id}><th scope="row" class="says">${nameOf(id)}${!isRunning(id) && html`<br /><span class="muted">not running</span>`}</th>
+        ${shown.map(name => chart(id, samples, name))}</tr>`)}</tbody>
     </table></div>`}
   </section>`
 }
