@@ -1,12 +1,12 @@
 // What the actors of one daemon are doing: a diagram of who sends to whom, and tables of the actors and their messages.
 
-import { useEffect, useState } from './vendor/hooks.mjs'
+import { useState } from './vendor/hooks.mjs'
+import { request, useLoad } from './live.js'
 import { Empty, State, html } from './parts.js'
 import { number } from './words.js'
 
 /** The number of one-second recordings that the rates cover. An arrow stays that long after its last message. */
 const WINDOW = 15
-const RETRY_DELAY = 2000
 const MAX_ROWS = 200
 const MAX_BOXES = 14
 /** Fixed places on the ring, clockwise from the right, so that the usual actors stay put and their arrows do not cross. */
@@ -15,33 +15,18 @@ const SLOTS = {
   agent: { 'executor ↗': 0, containerizer: 2, container: 4, gc: 5, 'master ↗': 7, 'status-update-manager': 12 },
 }
 const [WIDTH, HEIGHT, BOX_HEIGHT] = [1040, 480, 28]
+/** Upper bounds for the size of a character. */
+const CHAR_WIDTH = 7
+const LINE_HEIGHT = 15
+/** Longer names would make neighboring boxes overlap. */
+const KIND_CHARS_MAX = 22
+/** A shorter label would say nothing. */
+const LABEL_CHARS_MIN = 8
+const LABEL_CHARS_MAX = 44
+/** Where the middle of a label may be, as a fraction of its arrow, in the order of preference. */
+const LABEL_POSITIONS = [0.5, 0.4, 0.6, 0.3, 0.7, 0.2, 0.8]
 
-/** Requests one recording after another, while the browser tab is visible. */
-function useRecordings(path, isPaused) {
-  const [state, set] = useState({ recordings: [] })
-  useEffect(() => {
-    if (isPaused) return
-    let isStopped = false
-    const record = async () => {
-      if (isStopped) return
-      if (document.hidden) return setTimeout(record, RETRY_DELAY)
-      try {
-        const response = await fetch(path)
-        if (response.status === 403) return set({ recordings: [], error: 'You are not authorized to view them.' })
-        if (!response.ok) throw new Error((await response.text()).trim() || `${response.status} ${response.statusText}`)
-        const recording = await response.json()
-        record()
-        if (!isStopped) set(({ recordings }) => ({ recordings: [...recordings, recording].slice(-WINDOW) }))
-      } catch ({ message }) {
-        if (!isStopped) set({ recordings: [], error: message })
-        setTimeout(record, RETRY_DELAY)
-      }
-    }
-    record()
-    return () => { isStopped = true }
-  }, [path, isPaused])
-  return state
-}
+const truncated = (text, length) => text.length > length ? `${text.slice(0, length - 1)}…` : text
 
 /** Merges actors of one kind, such as all agents or all containers. The kinds on other nodes end with an arrow. */
 function kindOf(pid, own) {
@@ -78,7 +63,7 @@ function layout(arrows) {
   const ends = totals(arrows.flatMap(({ from, to, count }) => [{ kind: from, count }, { kind: to, count }]), ({ kind }) => kind)
   const kinds = [...ends.values()].sort((one, other) => other.count - one.count).slice(0, MAX_BOXES).map(({ kind }) => kind)
   const hub = kinds.find(kind => kind === 'master' || kind === 'agent')
-  const box = (kind, x, y) => [kind, { kind, x: WIDTH / 2 + x, y: HEIGHT / 2 + y, width: 7 * kind.length + 24 }]
+  const box = (kind, x, y) => [kind, { kind, x: WIDTH / 2 + x, y: HEIGHT / 2 + y, width: CHAR_WIDTH * Math.min(kind.length, KIND_CHARS_MAX) + 24 }]
   const fixed = new Map(Object.entries(SLOTS[hub] ?? {}).filter(([kind]) => kinds.includes(kind)))
   // A step of 5 visits every slot, and spreads the first ones.
   const free = Array.from({ length: MAX_BOXES }, (_, n) => 5 * n % MAX_BOXES).filter(slot => ![...fixed.values()].includes(slot))
@@ -96,33 +81,83 @@ function edgeOf(box, point) {
   return `${box.x + dx * part} ${box.y + dy * part}`
 }
 
-/** Bends to its right, so that it does not cover the arrow in the opposite direction. Its label names the latest messages. */
-function Arrow({ from, to, arrow: { parts, age } }) {
-  const length = Math.hypot(to.x - from.x, to.y - from.y)
-  const aside = distance => ({ x: (from.x + to.x) / 2 + distance * (from.y - to.y) / length, y: (from.y + to.y) / 2 + distance * (to.x - from.x) / length })
-  const [bend, label] = [aside(24), aside(25)]
-  const names = [...parts].sort((one, other) => one.age - other.age || one.count - other.count).map(({ name }) => name)
-  // The label runs along the arrow, and is never upside down.
-  const degrees = Math.atan((to.y - from.y) / (to.x - from.x)) * 180 / Math.PI
-  const text = names.join(', ')
-  const room = Math.floor((length - 60) / 7)
-  return html`<g class=${age === 0 ? 'arrow active' : 'arrow'}>
+/** The point at `part` of the way along an arrow, and `distance` to its right. */
+function beside({ from, to }, part, distance) {
+  const dx = to.x - from.x
+  const dy = to.y - from.y
+  const length = Math.hypot(dx, dy)
+  return { x: from.x + part * dx - distance * dy / length, y: from.y + part * dy + distance * dx / length }
+}
+
+/** Returns the longest label for an arrow whose characters are all at `isFree` points, if there is one. */
+function fitLabel(arrow, isFree) {
+  const length = Math.hypot(arrow.to.x - arrow.from.x, arrow.to.y - arrow.from.y)
+  const longest = Math.min(arrow.text.length, LABEL_CHARS_MAX, Math.floor(length / CHAR_WIDTH))
+  for (let chars = longest; chars >= Math.min(LABEL_CHARS_MIN, arrow.text.length); chars--) {
+    for (const middle of LABEL_POSITIONS) {
+      const parts = Array.from({ length: chars + 1 }, (_, n) => middle + (n - chars / 2) * CHAR_WIDTH / length)
+      if (parts[0] < 0 || parts.at(-1) > 1) continue
+      const points = parts.map(part => beside(arrow, part, 21))
+      if (points.every(isFree)) return { text: truncated(arrow.text, chars), center: beside(arrow, middle, 21), points }
+    }
+  }
+}
+
+/** Returns the arrows that have room for a `label` that covers no box and no other label. Short arrows choose first, because they have the least room. */
+function withLabels(arrows, boxes) {
+  const taken = []
+  const margin = LINE_HEIGHT / 2
+  const isFree = ({ x, y }) => y > margin && y < HEIGHT - margin
+    && boxes.every(box => Math.abs(x - box.x) > box.width / 2 + margin || Math.abs(y - box.y) > BOX_HEIGHT / 2 + margin)
+    && taken.every(point => (x - point.x) ** 2 + (y - point.y) ** 2 > LINE_HEIGHT ** 2)
+  const lengthOf = ({ from, to }) => Math.hypot(to.x - from.x, to.y - from.y)
+  const labeled = []
+  for (const arrow of arrows.toSorted((one, other) => lengthOf(one) - lengthOf(other))) {
+    const label = fitLabel(arrow, isFree)
+    if (!label) continue
+    taken.push(...label.points)
+    labeled.push({ ...arrow, label })
+  }
+  return labeled
+}
+
+const classOf = ({ age }) => age === 0 ? 'arrow active' : 'arrow'
+
+/** Bends to its right, so that it does not cover the arrow in the opposite direction. */
+function Arrow({ arrow }) {
+  const { from, to, text } = arrow
+  const bend = beside(arrow, 0.5, 24)
+  return html`<g class=${classOf(arrow)}>
     <title>${`${from.kind} → ${to.kind}: ${text}`}</title>
     <path d=${`M ${edgeOf(from, bend)} Q ${bend.x} ${bend.y} ${edgeOf(to, bend)}`} marker-end="url(#arrowhead)" />
-    <text transform=${`translate(${label.x} ${label.y}) rotate(${degrees})`}>${text.length > room ? `${text.slice(0, room)}…` : text}</text>
   </g>`
 }
+
+/** Runs along its arrow, and is never upside down. */
+function Label({ arrow }) {
+  const { from, to, text, label } = arrow
+  const degrees = Math.atan((to.y - from.y) / (to.x - from.x)) * 180 / Math.PI
+  return html`<g class=${classOf(arrow)}>
+    <title>${text}</title>
+    <text transform=${`translate(${label.center.x} ${label.center.y}) rotate(${degrees})`}>${label.text}</text>
+  </g>`
+}
+
+/** Names the messages of an arrow, the latest first. */
+const namesOf = ({ parts }) => parts.toSorted((one, other) => one.age - other.age || one.count - other.count).map(({ name }) => name).join(', ')
 
 function Diagram({ messages }) {
   const arrows = [...totals(messages.filter(({ from, to }) => from !== to), ({ from, to }) => `${from} ${to}`).values()]
   const boxes = layout(arrows)
+  const drawn = arrows.filter(({ from, to }) => boxes.has(from) && boxes.has(to))
+    .map(arrow => ({ from: boxes.get(arrow.from), to: boxes.get(arrow.to), text: namesOf(arrow), age: arrow.age }))
   return html`<div class="scroll" tabindex="0"><svg class="traffic" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} role="img" aria-label="Who sends to whom. The table of messages has the same data.">
     <marker id="arrowhead" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="9" markerHeight="9" markerUnits="userSpaceOnUse" orient="auto"><polygon points="0 0 8 4 0 8" /></marker>
     ${arrows.length === 0 && html`<text x=${WIDTH / 2} y=${HEIGHT / 2}>No messages yet. Launch a task to watch its offer travel.</text>`}
-    ${arrows.filter(({ from, to }) => boxes.has(from) && boxes.has(to)).map(arrow => html`
-      <${Arrow} key=${`${arrow.from} ${arrow.to}`} from=${boxes.get(arrow.from)} to=${boxes.get(arrow.to)} arrow=${arrow} />`)}
+    ${drawn.map(arrow => html`<${Arrow} key=${`${arrow.from.kind} ${arrow.to.kind}`} arrow=${arrow} />`)}
+    ${withLabels(drawn, [...boxes.values()]).map(arrow => html`<${Label} arrow=${arrow} />`)}
     ${[...boxes.values()].map(({ kind, x, y, width }) => html`<g key=${kind} class=${kind.endsWith('↗') ? 'actor remote' : 'actor'}>
-      <rect x=${x - width / 2} y=${y - BOX_HEIGHT / 2} width=${width} height=${BOX_HEIGHT} rx="5" /><text x=${x} y=${y}>${kind}</text></g>`)}
+      <title>${kind}</title><rect x=${x - width / 2} y=${y - BOX_HEIGHT / 2} width=${width} height=${BOX_HEIGHT} rx="5" /><text x=${x} y=${y}>${truncated(kind, KIND_CHARS_MAX)}</text></g>`)}
   </svg></div>`
 }
 
@@ -136,8 +171,9 @@ const Table = ({ title, heads, firstNumber, rows }) => rows.length > 0 && html`<
 
 export function Activity({ path }) {
   const [isPaused, pause] = useState(false)
-  const { recordings, error } = useRecordings(path, isPaused)
-  if (error) return html`<${Empty} title="The actors are not available.">${error}<//>`
+  const record = async (previous = []) => [...previous, await request(path)].slice(-WINDOW)
+  const { reply: recordings = [], error } = useLoad(path, record, { interval: 0, isPaused, showsError: true })
+  if (error && recordings.length === 0) return html`<${Empty} title="The actors are not available.">${error.message}<//>`
   const seconds = recordings.reduce((sum, { seconds }) => sum + seconds, 0)
   const messages = messagesOf(recordings)
   const handled = totals(recordings.flatMap(({ flows }) => flows), ({ to }) => to)
@@ -151,6 +187,7 @@ export function Activity({ path }) {
   return html`<section>
       <div class="head-of"><h2>Who sends to whom</h2><button onClick=${() => pause(!isPaused)}>${isPaused ? 'Resume' : 'Pause'}</button></div>
       <p class="muted">Over the last ${Math.round(seconds)} s. Moving arrows had messages in the last second. ↗ marks actors on other nodes.
+        The table below also has the messages whose labels do not fit.
         ${recordings.some(({ omitted }) => omitted > 0) && ' Some events are omitted, because they had too many senders.'}</p>
       <${Diagram} messages=${messages} />
     </section>
