@@ -6,6 +6,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { text } from 'node:stream/consumers'
 import { chromium } from 'playwright-core'
 
 export const SOON = 30_000
@@ -75,9 +76,9 @@ export class Cluster {
   }
 
   /** Starts a `mesos` subcommand, which ends with the cluster at the latest. */
-  spawn(words, { directory = '', person = this.member, stderr = 'inherit' } = {}) {
+  spawn(words, { directory = '', person = this.member, stdout = 'ignore', stderr = 'inherit' } = {}) {
     const env = person ? { XDG_CONFIG_HOME: person.XDG_CONFIG_HOME, MESOS_MASTER: undefined } : { MESOS_MASTER: this.address }
-    const child = spawn(process.env.MESOS, words, { cwd: join(this.dir, directory), env: { ...process.env, ...env }, stdio: ['ignore', 'ignore', stderr] })
+    const child = spawn(process.env.MESOS, words, { cwd: join(this.dir, directory), env: { ...process.env, ...env }, stdio: ['ignore', stdout, stderr] })
     this.#commands.push(child)
     return child
   }
@@ -90,6 +91,9 @@ export class Cluster {
 
   mesos = (...words) => this.mesosWith({}, ...words)
 
+  /** Returns what a `mesos` subcommand prints with `--json`. */
+  json = async (...words) => JSON.parse(await text(this.spawn([...words, '--json'], { stdout: 'pipe' }).stdout))
+
   /** Runs a command as a task. */
   task = (name, command, ...flags) => once(this.spawn(['execute', `--name=${name}`, `--command=${command}`, ...flags], { stderr: 'ignore' }), 'exit')
 
@@ -99,6 +103,16 @@ export class Cluster {
       if (answer?.ok) return answer.json()
     }
   }
+
+  /** POSTs JSON to the leader, and throws if it refuses. */
+  async post(path, body) {
+    const headers = { ...this.headers, 'Content-Type': 'application/json' }
+    const answer = await fetch(`http://${await this.leader()}${path}`, { method: 'POST', headers, body: JSON.stringify(body) })
+    if (!answer.ok) throw new Error(`${path}: ${await answer.text()}`)
+  }
+
+  /** Applies a change to stacks, as soon as the scheduler of services accepts it. */
+  apply = change => until('the change is applied', () => this.post('/services/v1/apply', { change }).then(() => true))
 
   leader = async () => (await this.get('/views/summary'))?.leader
 
@@ -133,6 +147,22 @@ export async function open(browser, cluster, hash = '', { scheme = 'dark', width
   if (!isAnonymous) await page.getByText('live', { exact: true }).waitFor()
   return page
 }
+
+/** Takes screenshots in both themes, at the sizes of a laptop and a phone, and checks that the page fits. */
+export async function photograph(page, name) {
+  const original = page.viewportSize()
+  for (const [width, height] of [[390, 844], [1280, 800]]) {
+    await page.setViewportSize({ width, height })
+    for (const colorScheme of ['light', 'dark']) {
+      await page.emulateMedia({ colorScheme })
+      await page.screenshot({ path: `${process.env.SHOTS}/${name}-${colorScheme}-${width}.png` })
+    }
+    await until(`${name} fits in ${width} px`, () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth))
+  }
+  await page.setViewportSize(original)
+}
+
+export const navigate = (page, hash) => page.evaluate(hash => { location.hash = hash }, hash)
 
 /** Returns the accessibility rules that the page violates. `context` is axe-core's selection of elements. */
 export async function violationsOf(page, context) {
