@@ -7,6 +7,9 @@ use std::io::{self, BufRead, Read};
 use bzip2::bufread::BzDecoder;
 use flate2::bufread::GzDecoder;
 
+/// How many bytes [`Compression::detect`] needs.
+pub(crate) const MAGIC_BYTES_MAX: u64 = 7;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,

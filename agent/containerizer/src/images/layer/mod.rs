@@ -25,7 +25,7 @@ use rustix::io::Errno;
 
 use self::entries::{Entry, EntryKind, EntryReader};
 use super::attributes::{Attributes, mtime_of, set_mtime};
-use super::compression::Compression;
+use super::compression::{Compression, MAGIC_BYTES_MAX};
 use super::copy::copy_file;
 use super::stack::{DEPTH_MAX, LayerStack, Node, lstat};
 use crate::host::owners;
@@ -42,9 +42,13 @@ const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
 const AUFS_LINKS: &str = ".wh..wh.plnk";
 
 /// Returns the tar archive in a layer's blob.
-pub(super) fn decompress<'a>(blob: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut blob = BufReader::with_capacity(CHUNK_BYTES, blob);
-    match Compression::detect(&mut blob)? {
+pub(super) fn decompress<'a>(mut blob: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    // A download may deliver even the magic number in pieces.
+    let mut head = Vec::new();
+    blob.by_ref().take(MAGIC_BYTES_MAX).read_to_end(&mut head)?;
+    let compression = Compression::detect(&mut head.as_slice())?;
+    let blob = BufReader::with_capacity(CHUNK_BYTES, io::Cursor::new(head).chain(blob));
+    match compression {
         // OCI does not allow xz, and its dictionary could take 4 GB of the agent's memory.
         Compression::Xz => Err(io::Error::other("a layer is compressed with xz; use gzip or zstd")),
         compression => Ok(compression.decoder(blob)),

@@ -129,6 +129,13 @@ fn a_directory_keeps_its_time_whatever_the_order_of_its_entries() {
 }
 
 #[test]
+fn a_magic_number_that_arrives_in_pieces_is_detected() {
+    let packed = zstd::encode_all(&b"text"[..], 1).unwrap();
+    let (first, rest) = packed.split_at(1);
+    assert_eq!(io::read_to_string(decompress(first.chain(rest)).unwrap()).unwrap(), "text");
+}
+
+#[test]
 fn malicious_and_truncated_layers_are_refused() {
     let (deep, long) = ("d/".repeat(300), "./".repeat(1 << 19));
     for words in

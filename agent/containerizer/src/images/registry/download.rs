@@ -92,7 +92,7 @@ impl BlobReader<'_> {
 
 impl Read for BlobReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.position == self.length && self.outcome.is_none() {
+        while self.length - self.position < buffer.len() as u64 && self.outcome.is_none() {
             self.wait_for_event();
         }
         let n_wanted = (self.length - self.position).min(buffer.len() as u64) as usize;
