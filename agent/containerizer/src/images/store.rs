@@ -204,6 +204,8 @@ impl Store {
         mut blob: impl FnMut(usize) -> Result<B, PullError>,
     ) -> Result<(), PullError> {
         let failed = |source| PullError::Unpack { image: reference.to_string(), source };
+        // syncfs(2) reports the write errors since its descriptor was opened.
+        let filesystem = File::open(staging).map_err(failed)?;
         let (mut lower, mut staged) = (Vec::new(), Vec::new());
         let ids = if let Tenant::Shifted(ids) = self.tenant { Some(ids) } else { None };
         progress.state().n_layers = names.len();
@@ -228,15 +230,15 @@ impl Store {
             Ok(())
         });
         // Keep the complete layers of a failed pull, so that the next attempt gets further.
-        unpacked.and(self.commit_layers(staging, &staged).map_err(failed))
+        unpacked.and(self.commit_layers(&filesystem, staging, &staged).map_err(failed))
     }
 
     /// Moves unpacked layers into the store. Stored layers are never verified again, so the files are
     /// synced to disk first.
-    fn commit_layers(&self, staging: &Path, names: &[&str]) -> io::Result<()> {
+    fn commit_layers(&self, filesystem: &File, staging: &Path, names: &[&str]) -> io::Result<()> {
         if !names.is_empty() {
             // One syncfs(2) is much faster than thousands of fsyncs.
-            rustix::fs::syncfs(File::open(staging)?)?;
+            rustix::fs::syncfs(filesystem)?;
         }
         // rename(2) would replace an empty layer, which a container may have mounted.
         names.iter().filter(|name| !self.has(name)).try_for_each(|name| {
