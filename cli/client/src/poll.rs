@@ -60,8 +60,13 @@ pub(crate) fn retry<T>(
 
 /// Repeats a read-only request while the master or the agent does not answer.
 pub fn retry_during_outage<T>(request: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let notice = |error: &anyhow::Error| {
-        let daemon = match (error.downcast_ref(), error.downcast_ref()) {
+    retry(OUTAGE_TIMEOUT, outage_notice, request)
+}
+
+/// Returns what to tell the user if the error is that a daemon does not answer.
+pub(crate) fn outage_notice(error: &anyhow::Error) -> Option<String> {
+    let daemon =
+        match (error.downcast_ref(), error.downcast_ref()) {
             (Some(CommandError::NoAnswer(_)), _)
             | (_, Some(Error::NoLeader(_) | Error::NoResponse { .. })) => "master",
             // These statuses come from the master's relay.
@@ -69,9 +74,7 @@ pub fn retry_during_outage<T>(request: impl FnMut() -> anyhow::Result<T>) -> any
             | (_, Some(Error::Api { status: 502..=504, .. })) => "agent",
             _ => return None,
         };
-        Some(format!("lost the connection to the {daemon}; reconnecting"))
-    };
-    retry(OUTAGE_TIMEOUT, notice, request)
+    Some(format!("lost the connection to the {daemon}; reconnecting"))
 }
 
 #[cfg(test)]

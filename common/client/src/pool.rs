@@ -11,7 +11,7 @@ use crate::socket::lock;
 const IDLE_MAX: usize = 32;
 /// How long a connection is kept. A firewall may silently drop one that is idle for long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long ago "a moment ago" may be.
+/// How long ago "a moment ago" may be: long enough for a command's next request, and shorter than a failover.
 const MOMENT: Duration = Duration::from_millis(200);
 
 /// Whether a request may arrive twice. That decides how old its connection may be.

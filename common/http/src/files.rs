@@ -188,6 +188,26 @@ pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> 
     Ok(infos)
 }
 
+/// Describes the named entries of a directory, in this order, and omits those that cannot be read. Performs blocking I/O.
+fn look_up<'a>(
+    files: &Readable,
+    directory: &str,
+    entries: impl Iterator<Item = &'a str>,
+) -> Result<Vec<FileInfo>, FileError> {
+    locate(files, directory)?;
+    let mut names = NameCache::default();
+    let mut infos = Vec::new();
+    for entry in entries {
+        let path = format!("{}/{entry}", directory.trim_end_matches('/'));
+        if let Ok(real) = locate(files, &path)
+            && let Ok(metadata) = fs::symlink_metadata(real)
+        {
+            infos.push(info(path, &metadata, &mut names));
+        }
+    }
+    Ok(infos)
+}
+
 /// A cache of user and group names.
 #[derive(Default)]
 struct NameCache {
@@ -319,7 +339,11 @@ impl Files {
         self.answer(request, ctx, |files, request, path| {
             let mut out = Vec::new();
             let mut list = Array::new(&mut out);
-            for info in browse(files, path)? {
+            let infos = match request.query.get("names") {
+                Some(names) => look_up(files, path, names.split('/'))?,
+                None => browse(files, path)?,
+            };
+            for info in infos {
                 let mut file = list.object();
                 file.field("path", &info.path);
                 file.serialize("nlink", &info.nlink());
@@ -471,7 +495,11 @@ impl Process for Files {
 
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let read = |summary| RouteOptions::help(summary).only(Method::GET).realm(Realm::ReadOnly);
-        ctx.route_with("/browse", read("Lists the files in a directory."), Self::browse);
+        ctx.route_with(
+            "/browse",
+            read("Lists the files in a directory, or only those in `names=A/B`."),
+            Self::browse,
+        );
         ctx.route_with("/read", read("Reads part of a file."), Self::read);
         ctx.route_with(
             "/search",
@@ -539,5 +567,7 @@ mod tests {
         assert!(format_mode(browse(&files, "").unwrap()[0].mode()).starts_with('l'));
         let paths: Vec<_> = browse(&files, "/").unwrap().into_iter().map(|info| info.path).collect();
         assert_eq!(paths, ["/cycle", "/link", "/pipe", "/stdout", "/token"]);
+        let named = look_up(&files, "", ["stdout", "none", "token", "..", "pipe"].into_iter()).unwrap();
+        assert_eq!(Vec::from_iter(named.into_iter().map(|info| info.path)), ["/stdout", "/pipe"]);
     }
 }

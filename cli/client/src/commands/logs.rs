@@ -23,7 +23,7 @@ use crate::lists::{AGENTS, find, text};
 use crate::names;
 use crate::output::outln;
 use crate::parallel;
-use crate::poll::{INTERVAL, retry_during_outage};
+use crate::poll::{INTERVAL, outage_notice, retry_during_outage};
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge, timestamp};
 use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, ended, ended_since, is_workload, tasks};
 
@@ -248,14 +248,13 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             })?;
         }
         // With several tasks, a read prints nothing: its lines wait for `merge`.
-        let reads = parallel::map(&mut all, |task| {
-            if task.ended {
+        let read_task = |task: &mut FollowedTask| task.read(&client, &files, has_labels, &flags);
+        let reads = parallel::map(&mut all, read_task);
+        for (it, mut read) in all.iter_mut().zip(reads) {
+            if it.ended && read.as_ref().is_err_and(|error| outage_notice(error).is_some()) {
                 // No later round would repeat this read.
-                return retry_during_outage(|| task.read(&client, &files, has_labels, &flags));
+                read = retry_during_outage(|| read_task(it));
             }
-            task.read(&client, &files, has_labels, &flags)
-        });
-        for (it, read) in all.iter_mut().zip(reads) {
             let is_denied = read
                 .as_ref()
                 .is_err_and(|error| matches!(error.downcast_ref(), Some(CommandError::NotAllowed(_))));

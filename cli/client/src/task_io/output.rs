@@ -156,9 +156,8 @@ impl Output {
         if !self.held.is_empty() {
             return Ok(true);
         }
-        // One listing saves the requests with which each stream would look for its rotations and its size.
         let is_first = self.streams.iter().all(|stream| stream.begins);
-        let listing = if is_first { self.sandbox.list("")? } else { None };
+        let listing = if is_first { self.list_logs()? } else { None };
         if let Some(files) = &listing
             && self.streams.iter().all(|stream| matches!(stream.end, End::Now))
         {
@@ -168,12 +167,13 @@ impl Output {
         let mut open = Vec::new();
         for stream in &mut self.streams {
             let size = listing.as_deref().and_then(|files| unrotated_size(files, stream.name));
-            match size {
-                _ if !stream.begins => {}
-                Some(size) => stream.seek_unrotated(&self.sandbox, begin, size)?,
-                None => stream.seek(&self.sandbox, begin)?,
+            if stream.begins {
+                match size {
+                    Some(size) => stream.seek_unrotated(&self.sandbox, begin, size)?,
+                    None => stream.seek(&self.sandbox, begin)?,
+                }
+                stream.begins = false;
             }
-            stream.begins = false;
             open.push(size != Some(0));
         }
         let needs_times = self.has_timestamps || self.is_merged || open.iter().filter(|it| **it).count() > 1;
@@ -197,6 +197,17 @@ impl Output {
         }
         self.is_caught_up = !open.contains(&true);
         Ok(has_read)
+    }
+
+    /// One listing saves the requests with which each stream would look for its rotations and its size.
+    fn list_logs(&self) -> anyhow::Result<Option<Vec<File>>> {
+        let mut names = Vec::new();
+        for Stream { name, .. } in &self.streams {
+            // The signs of a rotation come last. Without them, the size is that of the first file.
+            names.extend([(*name).to_owned(), mesos_log_format::counter_file(name), format!("{name}.1")]);
+        }
+        names.push(mesos_log_format::LOSS_FILE.to_owned());
+        self.sandbox.look_up(&names)
     }
 
     /// Returns whether output was deleted before it was read.
@@ -484,10 +495,6 @@ impl Stream {
         let chunk = self.cursor.peek(sandbox, &file, reading)?;
         let sequence = self.read_sequence(sandbox)?;
         if sequence > self.sequence {
-            if let (0, End::At { generation: 0, offset }) = (self.sequence, &mut self.end) {
-                // The size in the listing may have been that of the next file already.
-                *offset = u64::MAX;
-            }
             // The chunk and its times may be from another file.
             (self.sequence, self.cursor) = (sequence, Cursor::at(self.cursor.offset));
             return Ok(true);

@@ -345,7 +345,16 @@ impl Sandbox {
 
     /// Lists a directory. Returns `None` if it does not exist.
     pub(crate) fn list(&self, below: &str) -> anyhow::Result<Option<Vec<File>>> {
-        let asked = self.operation_path("browse", &[("path", &self.path(below))]);
+        self.browse(&[("path", &self.path(below))])
+    }
+
+    /// Lists those of `names` that are in the sandbox, which the agent looks at in this order. Other daemons may list all files.
+    pub(crate) fn look_up(&self, names: &[String]) -> anyhow::Result<Option<Vec<File>>> {
+        self.browse(&[("path", &self.path("")), ("names", &names.join("/"))])
+    }
+
+    fn browse(&self, parameters: &[(&str, &str)]) -> anyhow::Result<Option<Vec<File>>> {
+        let asked = self.operation_path("browse", parameters);
         let answer = match &self.source {
             Source::Direct(agent) => http::client()
                 .for_agents()

@@ -113,7 +113,7 @@ impl Services {
     }
 
     fn send_once(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        let (at, path) = (self.client.first(), format!("/services{path}"));
+        let path = format!("/services{path}");
         let body = body.map(Value::to_string).unwrap_or_default();
         let response = self.client.send_to_leader(method, &path, &body).map_err(classify_failure)?;
         let response = known(response)?;
@@ -121,14 +121,14 @@ impl Services {
         let why = match &reply {
             Some(reply) => text(reply),
             None if response.status == 404 => {
-                format!("{at} runs no service scheduler; start the masters with --services")
+                "the leader runs no service scheduler; start the masters with --services".to_owned()
             }
             None => response.body.trim().to_owned(),
         };
         Err(match response.status {
             200..=299 if reply.is_some() || why.is_empty() => return Ok(reply.unwrap_or_default()),
             200..=299 => {
-                anyhow::anyhow!("the response from {at} is not JSON; check that it is a service scheduler")
+                anyhow::anyhow!("the leader's response is not JSON; check that it is a service scheduler")
             }
             400 | 422 => CommandError::Usage(why).into(),
             409 if response.code() == ErrorCode::AlreadyExists => CommandError::AlreadyExists(why).into(),
