@@ -9,6 +9,7 @@ use mesos_api::store::StoreError;
 use mesos_auth::AuthPolicy;
 use mesos_auth::directory::nodes::sha256_hex;
 use mesos_auth::directory::secrets::{SecretError, SecretName};
+use mesos_auth::directory::teams::Level;
 use serde::Serialize;
 
 /// How long a key still opens the store after it was replaced, so that the instances which have it can save when they stop. It is the
@@ -20,12 +21,12 @@ pub(crate) fn owner(team: &str) -> String {
     format!("team/{team}")
 }
 
-/// Returns whose turn a write of `owner` takes: that of the account's first team, or else its own.
+/// Returns whose turn a write of `owner` takes: that of the first team that the account may write for, or else its own.
 pub(crate) fn turn_of(security: &AuthPolicy, owner: &str) -> String {
     let Some(managed) = &security.managed else { return owner.to_owned() };
     let directory = managed.directory.get();
-    let team = directory.teams.iter().find(|(_, team)| team.members.contains_key(owner));
-    team.map_or_else(|| owner.to_owned(), |(name, _)| self::owner(name))
+    let team = directory.teams.keys().find(|team| directory.level(owner, team) >= Some(Level::Member));
+    team.map_or_else(|| owner.to_owned(), |team| self::owner(team))
 }
 
 pub(crate) fn key_secret(team: &str) -> Result<SecretName, SecretError> {
