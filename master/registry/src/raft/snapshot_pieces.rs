@@ -81,7 +81,9 @@ impl OutgoingSnapshot {
     /// Processes an acknowledgement. Returns `None` if it is stale.
     pub(crate) fn receipt(&mut self, receipt: &SnapshotPieceReceived) -> Option<TransferProgress> {
         let length = usize::try_from(receipt.length).ok()?;
-        if receipt.transfer != self.transfer || length <= self.received || length > self.bytes.len() {
+        let has_lost_all = length == 0 && self.received > 0;
+        let has_grown = length > self.received && length <= self.bytes.len();
+        if receipt.transfer != self.transfer || !(has_grown || has_lost_all) {
             return None;
         }
         self.received = length;
@@ -128,7 +130,11 @@ impl IncomingSnapshot {
         }
         if piece.transfer != self.transfer {
             if piece.offset != 0 {
-                return None;
+                // This member has restarted meanwhile, so the sender must start over.
+                return Some((
+                    SnapshotPieceReceived { by: piece.to, transfer: piece.transfer, length: 0 },
+                    None,
+                ));
             }
             *self = IncomingSnapshot {
                 transfer: piece.transfer,
@@ -175,6 +181,17 @@ mod tests {
             }
         }
         assert_eq!(messages, [bytes]);
+    }
+
+    #[test]
+    fn a_receiver_that_restarts_gets_the_first_piece_again_at_once() {
+        let mut outgoing = OutgoingSnapshot::new(5, 1, 2, 3, vec![1; 2 * PIECE_BYTES]);
+        let first = outgoing.piece();
+        for _ in 0..2 {
+            let (receipt, _) = IncomingSnapshot::default().take(outgoing.piece()).unwrap();
+            assert_eq!(outgoing.receipt(&receipt), Some(TransferProgress::Partial));
+        }
+        assert!(outgoing.piece() == first);
     }
 
     #[test]
