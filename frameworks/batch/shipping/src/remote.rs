@@ -95,30 +95,40 @@ impl<'a> Remote<'a> {
     ) -> Result<u64, ShipError> {
         let mut n_bytes_sent = 0;
         for _ in 0..UPLOADS_MAX {
-            let stored = std::thread::scope(|scope| {
-                let mut uploader = Uploader::new(self, scope);
-                let mut n_done = 0;
-                let mut add = |name, chunk: Bytes| {
-                    n_done += chunk.len();
-                    self.report(n_done as f64 / size.max(1) as f64);
-                    uploader.add(name, chunk)
-                };
-                let mut writer = ChunkWriter::new(&mut add);
-                write(&mut writer)?;
-                let chunks = writer.finish()?;
-                let list = Manifest::write(&chunks, |list| self.write(Operation::PutChunk(list.into())))?;
-                // The record follows the last chunks in their batch, so a small archive takes one round trip.
-                let (n_bytes, mut writes) = uploader.finish()?;
-                n_bytes_sent += n_bytes;
-                writes.push(Operation::PutRecord(record.to_owned(), list.into()));
-                Ok::<_, ShipError>(self.write_all(writes))
-            })?;
-            match stored {
+            let (n_bytes, writes) = self.upload_chunks(record, size, &mut write)?;
+            n_bytes_sent += n_bytes;
+            match self.write_all(writes) {
                 Err(ShipError::Missing) => {}
                 stored => return stored.map(|()| n_bytes_sent),
             }
         }
         Err(ShipError::Missing)
+    }
+
+    /// Uploads all batches but the last. Returns the bytes of all, and the last batch, which ends with the record: a small
+    /// archive thus takes one round trip.
+    fn upload_chunks(
+        self,
+        record: &str,
+        size: u64,
+        write: &mut impl FnMut(&mut ChunkWriter<'_>) -> Result<(), ShipError>,
+    ) -> Result<(u64, Vec<Operation>), ShipError> {
+        std::thread::scope(|scope| {
+            let mut uploader = Uploader::new(self, scope);
+            let mut n_done = 0;
+            let mut add = |name, chunk: Bytes| {
+                n_done += chunk.len();
+                self.report(n_done as f64 / size.max(1) as f64);
+                uploader.add(name, chunk)
+            };
+            let mut writer = ChunkWriter::new(&mut add);
+            write(&mut writer)?;
+            let chunks = writer.finish()?;
+            let list = Manifest::write(&chunks, |list| self.write(Operation::PutChunk(list.into())))?;
+            let (n_bytes, mut writes) = uploader.finish()?;
+            writes.push(Operation::PutRecord(record.to_owned(), list.into()));
+            Ok((n_bytes, writes))
+        })
     }
 
     /// Unpacks a record into the directory `root`. Each file appears atomically.

@@ -168,25 +168,31 @@ impl Programs {
     }
 
     pub(super) fn encode(&self, owner: &str, mut program: Program) -> serde_json::Result<EncodedProgram> {
-        let command = (take(&mut program.command), take(&mut program.label), take(&mut program.output));
-        let (command, rest) = (serde_json::to_string(&command)?, serde_json::to_string(&program)?);
-        let (mut hashes, n_bytes) =
-            (vec![hash(owner, &command), hash(owner, &rest)], command.len() + rest.len());
-        let bases = self.accounts.get(owner).into_iter().flat_map(|account| &account.bases);
-        let mut usable =
-            bases.filter(|(hash, _)| self.blobs.contains_key(hash) && !self.blobs.contains_key(&hashes[1]));
-        let Some((base, env)) = usable.find_map(|(hash, base)| Some((hash, difference(&program.env, base)?)))
-        else {
-            return Ok(EncodedProgram {
-                reference: ProgramRef(hashes),
-                texts: [command, rest],
-                n_bytes,
-                base: Some(program.env),
-            });
-        };
-        let rest = serde_json::to_string(&Program { env, ..program })?;
-        hashes.splice(1.., [hash(owner, &rest), base.clone()]);
-        Ok(EncodedProgram { reference: ProgramRef(hashes), texts: [command, rest], n_bytes, base: None })
+        let varying = (take(&mut program.command), take(&mut program.label), take(&mut program.output));
+        let (command, rest) = (serde_json::to_string(&varying)?, serde_json::to_string(&program)?);
+        let (command_hash, rest_hash) = (hash(owner, &command), hash(owner, &rest));
+        let n_bytes = command.len() + rest.len();
+        if !self.blobs.contains_key(&rest_hash)
+            && let Some((base_hash, env)) = self.find_base(owner, &program)
+        {
+            let difference = serde_json::to_string(&Program { env, ..program })?;
+            let reference = ProgramRef(vec![command_hash, hash(owner, &difference), base_hash]);
+            return Ok(EncodedProgram { reference, texts: [command, difference], n_bytes, base: None });
+        }
+        let reference = ProgramRef(vec![command_hash, rest_hash]);
+        Ok(EncodedProgram { reference, texts: [command, rest], n_bytes, base: Some(program.env) })
+    }
+
+    /// Returns the hash of a stored environment that is similar to the program's, and how the program's differs from it.
+    fn find_base(&self, owner: &str, program: &Program) -> Option<(String, Environment)> {
+        for (hash, base) in &self.accounts.get(owner)?.bases {
+            if self.blobs.contains_key(hash)
+                && let Some(env) = difference(&program.env, base)
+            {
+                return Some((hash.clone(), env));
+            }
+        }
+        None
     }
 
     /// The caller must [acquire](Self::acquire) the program.
