@@ -167,7 +167,7 @@ fn lifecycles(agent: SocketAddr, container: &ContainerInfo, n: usize) -> Result<
     let mut agent = Connection::open(agent)?;
     let mut took = Vec::new();
     for _ in 0..n {
-        let id = json!({ "value": format!("life-{:x}", rand::rng().next_u64()) });
+        let id = json!({ "value": format!("life-{:x}", rand::random::<u64>()) });
         let launch = json!({ "type": "LAUNCH_CONTAINER", "launch_container": {
             "container_id": id, "command": { "shell": false, "value": "/bin/true" }, "container": container,
             "resources": [{ "name": "mem", "type": "SCALAR", "scalar": { "value": 32.0 } }],

@@ -1,6 +1,6 @@
 //! `cargo bench --workspace --bench images [-- gzip | zstd]`: the first start of a large image from a registry on this machine,
 //! beside Docker Engine and containerd. Needs root and the release binary: run `cargo build --release` first. The peers are
-//! Debian's `docker.io` and `containerd`.
+//! Debian's `docker.io` and `containerd`, with `pigz`, which makes them faster.
 //!
 //! The image has 2 GB of this machine's own `/usr` in four layers. Each run starts with an empty store, and ends when
 //! `/bin/true` has exited. Mesos runs as a member of a cluster from `mesos init`.
@@ -31,6 +31,9 @@ fn main() {
             return Ok(());
         }
         print_load();
+        if is_full() && !is_installed("unpigz") {
+            println!("pigz is not installed, so the peers decompress gzip more slowly than they can");
+        }
         leave_host_network()?;
         let shell = Shell { directory: scratch()?, env: Vec::new(), uid: None };
         let image_bytes = if is_full() { 2_000_000_000 } else { 1_000_000 };

@@ -5,7 +5,8 @@
 //! Each operation is timed on a small cluster, and on one with ten times as many machines, services, jobs and log lines. It is
 //! timed near the master, and over a link with a delay. The table has the worst operations first:
 //!
-//! - *growth* is the time on the large cluster, divided by that on the small one. It must not exceed that of the input.
+//! - *growth* is the time on the large cluster, divided by that on the small one. It must not exceed that of the input. An
+//!   operation on one thing may take three times as long, because the large cluster's machines share the same cores.
 //! - *round trips* is the time that the link adds, divided by its round-trip time. It includes the handshake of TLS, but not
 //!   that of TCP.
 
@@ -19,12 +20,13 @@ use mesos_benches::shell::Shell;
 use mesos_benches::{Result, chosen_parts, host, is_full, link, member, ms, note, print_load};
 use mesos_testkit::{Cluster, Role};
 
-use self::operations::{Action, OPERATIONS, Operation};
+use self::operations::{Action, OPERATIONS, Operation, Scope};
 
 /// How many times larger the large cluster is.
 const SCALE: usize = 10;
 /// In each direction.
 const DELAY: Duration = Duration::from_millis(20);
+const GROWTH_OF_ONE_MAX: f64 = 3.0;
 const ROUND_TRIPS_MAX: f64 = 8.0;
 const N_RUNS_NEAR: usize = 3;
 const N_RUNS_FAR: usize = 3;
@@ -43,6 +45,7 @@ impl Times {
 
 struct Row {
     name: String,
+    scope: Scope,
     small: Times,
     large: Times,
 }
@@ -58,7 +61,11 @@ impl Row {
 
     /// Over 1 if the operation misses a bound.
     fn badness(&self) -> f64 {
-        (self.growth() / SCALE as f64).max(self.round_trips() / ROUND_TRIPS_MAX)
+        let growth_max = match self.scope {
+            Scope::One => GROWTH_OF_ONE_MAX,
+            Scope::All => SCALE as f64,
+        };
+        (self.growth() / growth_max).max(self.round_trips() / ROUND_TRIPS_MAX)
     }
 }
 
@@ -79,7 +86,7 @@ fn main() {
         let large = on_own_thread(SCALE, &operations)?;
         let mut rows = Vec::new();
         for (operation, (small, large)) in operations.iter().zip(small.into_iter().zip(large)) {
-            rows.push(Row { name: operation.name(), small, large });
+            rows.push(Row { name: operation.name(), scope: operation.scope, small, large });
         }
         print_table(rows);
         Ok(())
@@ -148,5 +155,7 @@ fn print_table(mut rows: Vec<Row>) {
             row.large.round_trips()
         );
     }
-    println!("The bounds are a growth of {SCALE}, and {ROUND_TRIPS_MAX} round trips.");
+    println!(
+        "The bounds are a growth of {SCALE}, or {GROWTH_OF_ONE_MAX} for one thing, and {ROUND_TRIPS_MAX} round trips."
+    );
 }

@@ -11,6 +11,16 @@ pub(crate) struct Operation {
     /// A script that runs before each run, and is not timed.
     pub(crate) prepare: &'static str,
     pub(crate) action: Action,
+    pub(crate) scope: Scope,
+}
+
+/// Whether an operation has more to do on the large cluster.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    /// It covers one thing, which has the same size on both clusters.
+    One,
+    /// It covers all services, jobs, machines or lines.
+    All,
 }
 
 impl Operation {
@@ -24,18 +34,22 @@ impl Operation {
     const fn after(self, prepare: &'static str) -> Operation {
         Operation { prepare, ..self }
     }
+
+    const fn of_all(self) -> Operation {
+        Operation { scope: Scope::All, ..self }
+    }
 }
 
 const fn command(script: &'static str) -> Operation {
-    Operation { prepare: "", action: Action::Command(script) }
+    Operation { prepare: "", scope: Scope::One, action: Action::Command(script) }
 }
 
 const fn get(path: &'static str) -> Operation {
-    Operation { prepare: "", action: Action::Request { method: "GET", path, body: "" } }
+    Operation { prepare: "", scope: Scope::One, action: Action::Request { method: "GET", path, body: "" } }
 }
 
 const fn post(path: &'static str, body: &'static str) -> Operation {
-    Operation { prepare: "", action: Action::Request { method: "POST", path, body } }
+    Operation { prepare: "", scope: Scope::One, action: Action::Request { method: "POST", path, body } }
 }
 
 const ONE_SPARE: &str = "mesos scale spare 1 --yes";
@@ -43,35 +57,35 @@ const HOLD_JOB: &str = "sbatch --parsable --hold -J one -o /dev/null --wrap true
 
 pub(crate) const OPERATIONS: &[Operation] = &[
     // Looking.
-    command("mesos ps"),
-    command("mesos ps --all"),
+    command("mesos ps").of_all(),
+    command("mesos ps --all").of_all(),
     command("mesos ps web"),
-    command("mesos status"),
-    command("mesos show shop"),
+    command("mesos status").of_all(),
+    command("mesos show shop").of_all(),
     command("mesos show web"),
-    command("mesos show sweep"),
-    command("mesos why shop"),
+    command("mesos show sweep").of_all(),
+    command("mesos why shop").of_all(),
     command("mesos why web"),
-    command("mesos why sweep"),
+    command("mesos why sweep").of_all(),
     command("mesos why $(cat last)"),
-    command("mesos logs web"),
+    command("mesos logs web").of_all(),
     command("mesos logs web --tail=10"),
-    command("mesos logs web --grep=0007"),
-    command("mesos logs shop"),
+    command("mesos logs web --grep=0007").of_all(),
+    command("mesos logs shop").of_all(),
     command("mesos logs sweep_1"),
-    command("mesos logs sweep --tail=10"),
+    command("mesos logs sweep --tail=10").of_all(),
     command("mesos exec web -- true"),
     command("mesos cp web:ready -"),
-    command("env -C project mesos wait sweep"),
-    command("mesos wait shop"),
-    command("mesos secrets"),
-    command("mesos volumes"),
-    command("mesos agents"),
-    command("mesos tasks"),
+    command("env -C project mesos wait sweep").of_all(),
+    command("mesos wait shop").of_all(),
+    command("mesos secrets").of_all(),
+    command("mesos volumes").of_all(),
+    command("mesos agents").of_all(),
+    command("mesos tasks").of_all(),
     // Changing services.
-    command("mesos deploy compose.yaml --yes"),
-    command("env VERSION=$$ mesos deploy compose.yaml --yes"),
-    command("mesos rollback shop --yes"),
+    command("mesos deploy compose.yaml --yes").of_all(),
+    command("env VERSION=$$ mesos deploy compose.yaml --yes").of_all(),
+    command("mesos rollback shop --yes").of_all(),
     command("mesos scale spare 2 --yes").after(ONE_SPARE),
     command("mesos restart spare --yes").after(ONE_SPARE),
     command("mesos stop spare --yes").after(ONE_SPARE),
@@ -88,24 +102,24 @@ pub(crate) const OPERATIONS: &[Operation] = &[
     command("mesos execute --cpus=0.1 -- true"),
     command("srun true"),
     command("sbatch --hold -o /dev/null --wrap true"),
-    command("squeue"),
+    command("squeue").of_all(),
     command("squeue -j $(cat last)"),
     command("scontrol show job $(cat last)"),
     command("scancel $(cat id)").after(HOLD_JOB),
-    command("sacct"),
-    command("sinfo"),
+    command("sacct").of_all(),
+    command("sinfo").of_all(),
     // The HTTP API.
-    get("/state"),
-    get("/views/tasks"),
-    get("/views/machines"),
-    get("/views/problems"),
+    get("/state").of_all(),
+    get("/views/tasks").of_all(),
+    get("/views/machines").of_all(),
+    get("/views/problems").of_all(),
     get("/find?name=web"),
-    get("/logs?stack=/dev/shop"),
+    get("/logs?stack=/dev/shop").of_all(),
     get("/usage?service=/dev/web"),
-    get("/services/v1/services"),
-    get("/services/v1/stacks/dev/shop"),
-    get("/services/v1/specs/dev/shop"),
-    get("/services/v2/apps"),
-    post("/jobs/queue/query", "{}"),
-    post("/api/v1", r#"{"type":"GET_STATE"}"#),
+    get("/services/v1/services").of_all(),
+    get("/services/v1/stacks/dev/shop").of_all(),
+    get("/services/v1/specs/dev/shop").of_all(),
+    get("/services/v2/apps").of_all(),
+    post("/jobs/queue/query", "{}").of_all(),
+    post("/api/v1", r#"{"type":"GET_STATE"}"#).of_all(),
 ];

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use mesos_benches::http::request;
 use mesos_benches::shell::Shell;
 use mesos_benches::{Result, host, is_full, masters, member, ms};
 use mesos_testkit::{Cluster, Role};
@@ -54,7 +53,7 @@ fn start_isolated() -> Result<(Cluster, Shell)> {
 }
 
 fn start_open() -> Result<(Cluster, Shell)> {
-    let mut cluster = start_masters(1)?;
+    let mut cluster = masters::start(1, &["--services"])?;
     cluster.machines[0].agent_flags.set(&[&format!("--resources=cpus:{N_CPUS};mem:{}", 1024 * N_CPUS)]);
     cluster.start_agent(0);
     cluster.wait_for_agents(1);
@@ -91,25 +90,26 @@ fn app(id: &str) -> Value {
     json!([{"id": id, "cmd": "exec sleep 9999", "cpus": 0.1, "mem": 32, "instances": 0, "portDefinitions": []}])
 }
 
-/// Starts masters that have an app without instances.
-fn start_masters(n: usize) -> Result<Cluster> {
-    let cluster = masters::start(n, &["--services"])?;
-    until("the services scheduler accepts an app", || {
-        Ok(request(masters::leader_address(&cluster), "PUT", APPS, &app("/old")).is_ok())
-    })?;
-    Ok(cluster)
-}
-
 /// Returns the seconds from the kill until an app is created.
 fn fail_over() -> Result<f64> {
-    let mut cluster = start_masters(3)?;
+    let mut cluster = member::cluster(N_CPUS)?.masters(3).start();
+    let client = cluster.client(Some(&cluster.member().token));
     let addresses = Vec::from_iter(cluster.machines.iter().map(|machine| machine.address(Role::Master)));
+    let create = |id: &str| {
+        let body = app(id).to_string();
+        let accepts = |master: &SocketAddr| {
+            let response = client.send(&(*master).into(), "PUT", APPS, &body);
+            response.is_ok_and(|response| (200..300).contains(&response.status))
+        };
+        until("a master accepts an app", || Ok(addresses.iter().any(accepts)))
+    };
+    create("/dev/old")?;
+    masters::heal(&mut cluster)?;
     let killed = masters::kill_leader(&mut cluster);
-    let accepts = |master: &SocketAddr| request(*master, "PUT", APPS, &app("/new")).is_ok();
-    until("a master accepts an app", || Ok(addresses.iter().any(accepts)))?;
+    create("/dev/new")?;
     let took = ms(killed) / 1e3;
     until("the leader has both apps", || {
-        Ok(["old", "new"].iter().all(|id| cluster.get(&format!("{APPS}/{id}")).is_object()))
+        Ok(["dev/old", "dev/new"].iter().all(|id| cluster.get(&format!("{APPS}/{id}")).is_object()))
     })?;
     Ok(took)
 }
