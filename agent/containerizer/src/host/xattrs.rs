@@ -9,6 +9,7 @@ use rustix::io::Errno;
 
 /// The kernel's limit for a value and for the list of names, in bytes.
 const XATTR_MAX: usize = 64 << 10;
+const USUAL_LIST_MAX: usize = 256;
 
 /// Returns whether an attribute belongs to its file. The others control overlayfs or the host's security modules.
 pub(crate) fn is_portable(name: &[u8]) -> bool {
@@ -19,12 +20,14 @@ pub(crate) fn is_portable(name: &[u8]) -> bool {
 
 /// Lists the portable attributes, without following a symlink.
 pub(crate) fn names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
-    // Most files have none, and the kernel would allocate and clear a buffer as large as ours.
-    if llistxattr(path, &mut [0u8; 0][..]) == Ok(0) {
-        return Ok(Vec::new());
+    // The kernel allocates and clears a buffer as large as ours, so a small one comes first.
+    let mut list = Vec::with_capacity(USUAL_LIST_MAX);
+    let mut listed = llistxattr(path, spare_capacity(&mut list));
+    if listed == Err(Errno::RANGE) {
+        list = Vec::with_capacity(XATTR_MAX);
+        listed = llistxattr(path, spare_capacity(&mut list));
     }
-    let mut list = Vec::with_capacity(XATTR_MAX);
-    match llistxattr(path, spare_capacity(&mut list)) {
+    match listed {
         Ok(_) | Err(Errno::NOTSUP) => {}
         Err(error) => return Err(error.into()),
     }
@@ -40,4 +43,20 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         xattrs.push((name, value));
     }
     Ok(xattrs)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{XattrFlags, lsetxattr};
+
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_names_is_complete() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for n in 0..4 {
+            lsetxattr(file.path(), format!("user.{n:0100}"), b"1", XattrFlags::empty()).unwrap();
+        }
+        assert_eq!(names(file.path()).unwrap().len(), 4);
+    }
 }
