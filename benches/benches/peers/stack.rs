@@ -18,13 +18,16 @@ const PORT: u16 = 8000;
 /// The arguments of `sleep`, by which the two versions of the replicas differ.
 const OLD: &str = "99991";
 const NEW: &str = "99992";
+const SWARM: &str = "Swarm";
 
 fn image() -> TestImage {
     TestImage::with(&["/bin/busybox", "/bin/sleep"])
 }
 
 /// Neither program handles SIGTERM. Swarm does not wait for `monitor`, so Mesos need not either.
-fn compose_file(replicas: usize, version: &str) -> String {
+fn compose_file(system: &str, replicas: usize, version: &str) -> String {
+    // Swarm's virtual addresses need IPVS, which not every kernel has.
+    let endpoint_mode = if system == SWARM { "dnsrr" } else { "vip" };
     format!(
         r#"version: "3.8"
 services:
@@ -33,14 +36,14 @@ services:
     command: [/bin/busybox, httpd, -f, -p, "80", -h, /etc]
     stop_signal: SIGKILL
     ports: [{{target: 80, published: {PORT}, mode: host}}]
-    deploy: {{endpoint_mode: dnsrr}}
+    deploy: {{endpoint_mode: {endpoint_mode}}}
   worker:
     image: bench:latest
     command: [/bin/sleep, "{version}"]
     stop_signal: SIGKILL
     deploy:
       replicas: {replicas}
-      endpoint_mode: dnsrr
+      endpoint_mode: {endpoint_mode}
       update_config: {{order: start-first, parallelism: 10, monitor: 0s}}
 "#
     )
@@ -55,7 +58,7 @@ fn answers() -> bool {
 fn measure(results: &mut Results, system: &'static str, deploy: impl Fn(&str) -> Result<()>) -> Result<()> {
     let path = scratch()?.join("compose.yaml");
     let time = |replicas: usize, version: &str| -> Result<f64> {
-        std::fs::write(&path, compose_file(replicas, version))?;
+        std::fs::write(&path, compose_file(system, replicas, version))?;
         let start = Instant::now();
         deploy(&path.to_string_lossy())?;
         until("the stack runs as its file says", || {
@@ -106,7 +109,7 @@ pub(crate) fn on_swarm(results: &mut Results) -> Result<()> {
     let docker = Docker::start(&shell.directory, &cgroup, &image().layers[0])?;
     docker.call(&["swarm", "init", "--advertise-addr=127.0.0.2"])?;
     docker.call(&["run", "--rm", "bench", "/bin/sleep", "0"])?;
-    let measured = measure(results, "Swarm", |file| {
+    let measured = measure(results, SWARM, |file| {
         docker.call(&["stack", "deploy", "--resolve-image=never", "--compose-file", file, "bench"])?;
         Ok(())
     });
