@@ -172,8 +172,12 @@ pub(super) fn plan(
     owner: Option<&User>,
     run: Run,
 ) -> Result<LaunchPlan, SandboxError> {
+    let user = match owner {
+        Some(owner) if config.account.is_none() => Some(host_user(owner)?),
+        _ => None,
+    };
     Ok(LaunchPlan {
-        user: owner.filter(|_| config.account.is_none()).map(host_user).transpose()?,
+        user,
         account: config.account.clone(),
         is_in_image: false,
         is_rootless: false,

@@ -168,9 +168,11 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 services => task_names::task_filter(&client, services)?,
             };
             // Each service that has stopped has a last instance.
-            let mut each = match filter.strip_prefix("service:").filter(|_| !objects.is_empty()) {
-                Some(ids) => ids.split(',').map(|id| format!("service:{id}")).collect(),
-                None => vec![filter.clone()],
+            let mut each = match filter.strip_prefix("service:") {
+                Some(ids) if !objects.is_empty() => {
+                    ids.split(',').map(|id| format!("service:{id}")).collect()
+                }
+                _ => vec![filter.clone()],
             };
             let found = parallel::map(&mut each, |filter| tasks(&client, filter));
             let found = found.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
